@@ -184,6 +184,7 @@ def check_invalid_text(page: Browser) -> int:
 def check_request(page: Browser) -> None:
     """Fills and sends the open form, and finds the text of each field in the request."""
     if name := page.run("return document.querySelector('dialog label bdi')?.innerText"):  # confirms a deletion
+        assert not page.find("dialog input").get_property("spellcheck")
         page.fill("dialog input", name)
         typed = [name]
     else:

@@ -88,7 +88,7 @@ export function DeleteDialog({ what, name, act, close, children }) {
   >
     <div>${children}</div>
     <${Field} label=${html`Type <bdi class="name">${visible(name)}</bdi> to confirm`}>
-      <input value=${typed} onInput=${(event) => setTyped(event.target.value)} autocomplete="off" spellcheck="false" />
+      <input value=${typed} onInput=${(event) => setTyped(event.target.value)} autocomplete="off" spellcheck=${false} />
     <//>
   <//>`;
 }

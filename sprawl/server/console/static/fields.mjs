@@ -59,7 +59,7 @@ function TypedInput({ field, json, change }) {
   const attributes = { "aria-label": field.name, "aria-invalid": Boolean(problem), placeholder: absentOf(field), value: text, onInput: typed };
   return html`${kind === "number"
       ? html`<input ...${attributes} inputmode="decimal" autocomplete="off" />`
-      : html`<textarea ...${attributes} class=${kind} rows=${Math.min(text.split("\n").length, 6)} spellcheck="false"></textarea>`}
+      : html`<textarea ...${attributes} class=${kind} rows=${Math.min(text.split("\n").length, 6)} spellcheck=${false}></textarea>`}
     ${problem && html`<small class="error">${problem}</small>`}`;
 }
 

@@ -28,7 +28,7 @@ export function Input({ label, note, state, explain, ...attributes }) {
   const explained = explain && text.trim() && !problem && explain(value);
   return html`<${Field} label=${label} note=${explained || note} problem=${text !== "" && problem}>
     <input value=${text} aria-invalid=${Boolean(problem) && text !== ""} onInput=${(event) => setText(event.target.value)}
-      autocomplete="off" spellcheck="false" ...${attributes} />
+      autocomplete="off" spellcheck=${false} ...${attributes} />
   <//>`;
 }
 

@@ -40,13 +40,13 @@ function Add({ close }) {
       <${Field} label="Effect">${choice("permission", ["allow", "deny"])}<//>
       <${Field} label="Operation">${choice("operation", OPERATIONS)}<//>
     </div>
-    <${Field} label="Principal" note="User:* stands for all users"><input value=${entry.principal} onInput=${set("principal")} spellcheck="false" /><//>
+    <${Field} label="Principal" note="User:* stands for all users"><input value=${entry.principal} onInput=${set("principal")} spellcheck=${false} /><//>
     <div class="fields">
       <${Field} label="On">${choice("resource_type", TYPES)}<//>
       ${!cluster && html`<${Field} label="Names">${choice("pattern", ["literal", "prefixed"])}<//>`}
     </div>
     ${!cluster && html`<${Field} label=${entry.pattern === "literal" ? "Name" : "Name prefix"}>
-      <input value=${entry.resource} onInput=${set("resource")} spellcheck="false" />
+      <input value=${entry.resource} onInput=${set("resource")} spellcheck=${false} />
     <//>`}
     <${Field} label="Host" note="An address or a range; * stands for all"><input value=${entry.host} onInput=${set("host")} /><//>
   <//>`;

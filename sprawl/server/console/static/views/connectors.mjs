@@ -64,7 +64,7 @@ function Configure({ connector, others, close }) {
   return html`<${FormDialog} title=${connector ? "Change the configuration" : "Add a connector"} verb="Save" act=${save} close=${close} ready=${!config.problem}>
     ${!connector && html`<${Input} label="Name" state=${name} />`}
     <${Field} label="Configuration" note="JSON. Keep (hidden) to leave a secret unchanged. Kafka Connect validates the configuration." problem=${config.problem}>
-      <textarea rows="16" value=${config.text} onInput=${(event) => config.setText(event.target.value)} spellcheck="false"></textarea>
+      <textarea rows="16" value=${config.text} onInput=${(event) => config.setText(event.target.value)} spellcheck=${false}></textarea>
     <//>
   <//>`;
 }

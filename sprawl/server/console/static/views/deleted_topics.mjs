@@ -22,7 +22,7 @@ function Undelete({ topic, close }) {
   };
   return html`<${FormDialog} title=${`Undelete topic ${visible(topic.name)}?`} verb="Undelete" act=${undelete} close=${close} ready=${Boolean(wanted.name)} stays>
     <${Field} label="Name" note="If the original name is in use, choose another one, or swap the two topics">
-      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
+      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck=${false} />
     <//>
     <label>
       <input type="checkbox" checked=${replace} onInput=${(event) => setReplace(event.target.checked)} /> Swap with a topic that has this name

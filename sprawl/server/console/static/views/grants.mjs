@@ -19,7 +19,7 @@ export function grantOf({ read, group, write, prefixed }) {
 
 export function GrantFields({ grant, change }) {
   const field = (name, label, note) => html`<${Field} label=${label} note=${note}>
-    <input value=${grant[name]} onInput=${(event) => change({ ...grant, [name]: event.target.value })} spellcheck="false" autocomplete="off" />
+    <input value=${grant[name]} onInput=${(event) => change({ ...grant, [name]: event.target.value })} spellcheck=${false} autocomplete="off" />
   <//>`;
   return html`<div class="fields">
       ${field("read", "May read topics", "Comma-separated names; * stands for all")}
@@ -39,7 +39,7 @@ export function Grant({ close }) {
   const give = () => ask("POST", "/v1/acls/grant", { principal: principalOf(user.trim()), ...wanted });
   return html`<${FormDialog} title="Let a user read or write" verb="Allow" act=${give} close=${close} ready=${user.trim() !== "" && wanted !== null}>
     <${Field} label="User" note="The name with which its clients log in, or Group:NAME for a group of the identity provider">
-      <input value=${user} onInput=${(event) => setUser(event.target.value)} spellcheck="false" autocomplete="off" />
+      <input value=${user} onInput=${(event) => setUser(event.target.value)} spellcheck=${false} autocomplete="off" />
     <//>
     <${GrantFields} grant=${grant} change=${setGrant} />
   <//>`;

@@ -156,9 +156,9 @@ function NewLink({ close }) {
   const create = () => ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
   return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(planned.plan)}>
     <p class="muted">Its topics are mirrored continuously, with the same offsets. Clients can consume here, and produce to the source. The source is not changed.</p>
-    <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
-    <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
-    <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
+    <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck=${false} autocomplete="off" /><//>
+    <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck=${false} autocomplete="off" /><//>
+    <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck=${false} autocomplete="off" /><//>
     <p class="muted">For TLS and authentication, use <code>sprawl-admin link create --from client.properties</code>.</p>
     ${checking
       ? html`<${PlanText} ...${planned} />`

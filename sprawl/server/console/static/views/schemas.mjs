@@ -149,9 +149,9 @@ function Add({ newest, close }) {
         </select>
       <//>
     </div>`}
-    <${Field} label="Schema"><textarea rows="14" value=${schema} onInput=${(event) => setSchema(event.target.value)} spellcheck="false"></textarea><//>
+    <${Field} label="Schema"><textarea rows="14" value=${schema} onInput=${(event) => setSchema(event.target.value)} spellcheck=${false}></textarea><//>
     <${Field} label="References" note="Other schemas that this one uses, one per line: name subject version" problem=${references.problem}>
-      <textarea class="short" rows="2" value=${references.text} onInput=${(event) => references.setText(event.target.value)} spellcheck="false"></textarea>
+      <textarea class="short" rows="2" value=${references.text} onInput=${(event) => references.setText(event.target.value)} spellcheck=${false}></textarea>
     <//>
     ${ready && html`<${Compatibility} subject=${subject.value} body=${body} />`}
   <//>`;

@@ -100,13 +100,13 @@ function Part({ title, part, change, known, rows, autofocus, note }) {
       ${Object.entries(FORMATS).map(([id, text]) => html`<option value=${id}>${text}</option>`)}
     </select>
     ${part.format === "schema" &&
-    html`<input class="schema" aria-label=${`Schema of the ${name}`} placeholder="ID or subject" value=${part.schema} onInput=${set("schema")} required spellcheck="false" />`}
+    html`<input class="schema" aria-label=${`Schema of the ${name}`} placeholder="ID or subject" value=${part.schema} onInput=${set("schema")} required spellcheck=${false} />`}
     ${isObject && html`<button type="button" class="small" onClick=${() => setWanted(!wanted)}>${form ? "Edit as JSON" : "Edit fields"}</button>`}
     ${isKnown && known.messages.length > 1 && html`<${MessageType} known=${known} part=${part} name=${message} change=${change} />`}
     ${form
       ? html`<${FieldsForm} key=${part.schema} text=${part.text} known=${fields} change=${setText} />`
       : part.format !== "none" &&
-        html`<textarea aria-label=${title} rows=${rows} value=${part.text} onInput=${set("text")} spellcheck="false" autofocus=${autofocus}></textarea>`}
+        html`<textarea aria-label=${title} rows=${rows} value=${part.text} onInput=${set("text")} spellcheck=${false} autofocus=${autofocus}></textarea>`}
     ${isBroken && html`<small class="error">This is not valid JSON, and would be sent as text.</small>`}
     ${note && html`<small>${note}</small>`}
   </fieldset>`;
@@ -136,7 +136,7 @@ export function Send({ topic, from, close, sent }) {
     <${Part} key=${`value ${schemas.length}`} title="Value" part=${state.value} change=${change("value")} known=${known("value")} rows="9" autofocus note=${none} />
     <div class="fields">
       <${Field} label="Headers" note="One per line, as name: value">
-        <textarea class="short" rows="2" value=${state.headers} onInput=${(event) => change("headers")(event.target.value)} spellcheck="false"></textarea>
+        <textarea class="short" rows="2" value=${state.headers} onInput=${(event) => change("headers")(event.target.value)} spellcheck=${false}></textarea>
       <//>
       <${Input} label="Partition" note="Default: chosen by the key" inputmode="numeric" state=${partition} />
     </div>
