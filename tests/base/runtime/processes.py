@@ -9,6 +9,7 @@ import sys
 import psutil
 
 from sprawl.base.runtime.real import run
+from tools.harness.waiting import eventually
 
 
 def ends_with_its_asker(code: str) -> None:
@@ -20,9 +21,7 @@ def ends_with_its_asker(code: str) -> None:
         child = psutil.Process(int(await asker.stdout.readline()))
         asker.kill()
         await asker.wait()
-        async with asyncio.timeout(60):
-            with contextlib.suppress(psutil.NoSuchProcess):
-                while child.status() != psutil.STATUS_ZOMBIE:
-                    await asyncio.sleep(0.02)
+        with contextlib.suppress(psutil.NoSuchProcess):
+            await eventually(lambda: child.status() == psutil.STATUS_ZOMBIE, 60)
 
     run(story())

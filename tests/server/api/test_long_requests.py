@@ -25,7 +25,7 @@ from sprawl.records.reading import batches
 from sprawl.server.api.front import HttpFront
 from sprawl.server.api.service import ApiService
 from tests.server.api.asked import asked
-from tools.harness.certificates import Authority
+from tools.harness.certificates import Authority, trusting
 from tools.simulate.planting import Mutant, planted
 
 LONG = b"GET /v1/long HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -77,8 +77,7 @@ async def test_a_disconnect_cancels_the_request(tmp_path: Path, scheme: str, pip
         authority = Authority()
         server_tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         server_tls.load_cert_chain(authority.sign("node", "127.0.0.1").pem(tmp_path / "n.pem", "word"), password="word")
-        client_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        client_tls.load_verify_locations(cadata=authority.pem)
+        client_tls = trusting(authority)
     routes = Endless()
     async with serving(routes, server_tls) as port:
         _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client_tls)

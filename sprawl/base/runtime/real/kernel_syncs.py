@@ -7,6 +7,7 @@ compete for the GIL.
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import os
 import sys
 from collections.abc import Callable
@@ -88,11 +89,9 @@ class KernelSyncs:
 
 
 class _Queue:
-    """The kernel's queue of syncs. Raises `OSError` or `ImportError` if there is none."""
+    """The kernel's queue of syncs. Raises `OSError` if there is none."""
 
     def __init__(self, setup: int, destroy: int, getevents: int, submit: int) -> None:
-        import ctypes  # takes 3 ms, so programs that never sync skip it
-
         def call(library: type[ctypes.CDLL], number: int, *arguments: object) -> Callable[[], int]:
             function = library(None).syscall
             function.restype = ctypes.c_long
@@ -141,5 +140,5 @@ def _open_queue() -> _Queue | None:
         return None
     try:
         return _Queue(*calls)
-    except ImportError, OSError:  # some builds of Python lack ctypes
+    except OSError:
         return None
