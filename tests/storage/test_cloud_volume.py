@@ -16,6 +16,7 @@ from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
 from tests.storage.log.write_ahead_machine import LAPS, machine, synced
 from tools.bench.replay.volume import VolumeLimits
+from tools.harness.waiting import eventually
 from tools.simulate.planting import Mutant, planted
 
 __all__ = ["machine", "synced"]
@@ -168,6 +169,56 @@ def test_gathering_stops_if_the_batches_still_need_the_write_ahead_log():
     policy.record_congestion(7)
     assert policy.is_active(7)
     assert not policy.is_active(67), "the volume may have capacity again"
+
+
+def test_gathering_lasts_longer_only_while_congestion_keeps_returning():
+    policy = GatheringPolicy()
+
+    def period(start):
+        policy.record_congestion(start)
+        return next(seconds for seconds in range(100) if not policy.is_active(start + seconds))
+
+    now, periods = 0, []
+    for _ in range(7):
+        periods.append(period(now))
+        now += periods[-1] + 1
+    assert periods == [3, 6, 12, 24, 48, 60, 60]
+    assert period(now + 60) == 3
+
+
+@pytest.mark.long
+def test_latency_recovers_within_seconds_after_a_single_disk_stall(machine):
+    async def story():
+        machine.manager = LogManager(machine.node.runtime, "/data", replace(SETTINGS, wal_segment_bytes=8 << 20))
+        await machine.manager.start()
+        logs = [await machine.manager.open(TOPIC_ID, "orders", n, config(sprawl_durability="fsync")) for n in range(3)]
+        disk, clock = machine.node.disk, machine.node.runtime.clock
+        disk.sync_time = lambda _: 0.002
+
+        async def latencies(seconds):
+            async def one(log):
+                began = clock.monotonic()
+                view = memoryview(bytearray(batch))
+                last = log.append(view, headers(view), 0, now_ms=5000).last_offset
+                await eventually(lambda: log.durable_offset > last, pause=0.001)
+                return clock.monotonic() - began
+
+            tasks = []
+            for number in range(seconds * 500):
+                tasks.append(asyncio.create_task(one(logs[number % len(logs)])))
+                await asyncio.sleep(0.002)
+            return await asyncio.gather(*tasks)
+
+        before = await latencies(1)
+        stall_end = clock.monotonic() + 1
+        disk.sync_time = lambda _: max(stall_end - clock.monotonic(), 0.002)
+        during = await latencies(6)
+        return median(before), median(during), median(await latencies(1))
+
+    batch = bytes(build_batch([Record(0, 1000, None, bytes(16_000))]))
+    before, during, after = machine.run(story())
+    assert during > 2 * before, "the stall has started the gathering"
+    assert after < 2 * before
 
 
 def test_retention_starts_no_fsync_and_keeps_a_batch_that_is_queued_behind_expired_ones(machine, synced):

@@ -28,10 +28,12 @@ _POLL_SECONDS: Final = 0.003
 _REVIEW_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 5.0
 _TRIAL_SECONDS: Final = 0.5
+_MIN_PERIOD_SECONDS: Final = 3.0
 _MAX_PERIOD_SECONDS: Final = 60.0
 """Longest period of gathering.
 
-Gathering relieves the volume, so only a trial without it shows whether it is still needed.
+Gathering relieves the volume, so only a trial without it shows whether it is still needed. A single stall also looks
+like congestion, so the first period is short, and doubles whenever congestion returns within this time.
 """
 
 
@@ -41,6 +43,7 @@ class GatheringPolicy:
     def __init__(self) -> None:
         self._active_until = -inf
         self._retry_at = -inf
+        self._period = _MIN_PERIOD_SECONDS
         self._review_at = inf
         self._direct_bytes = 0
         self._logged_bytes = 0
@@ -50,7 +53,9 @@ class GatheringPolicy:
 
     def record_congestion(self, now: float) -> None:
         if now >= self._retry_at:
-            self._active_until = now + _MAX_PERIOD_SECONDS
+            is_lasting = now < self._active_until + _MAX_PERIOD_SECONDS
+            self._period = min(2 * self._period, _MAX_PERIOD_SECONDS) if is_lasting else _MIN_PERIOD_SECONDS
+            self._active_until = now + self._period
             self._retry_at = self._active_until + _TRIAL_SECONDS
             self._review_at = now + _REVIEW_SECONDS
             self._direct_bytes = 0
