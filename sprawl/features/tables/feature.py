@@ -105,15 +105,11 @@ class TablesFeature(OptionalFeature):
         if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
             await node.until_topic(TABLE_MODE, lambda own: own.has_table)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(follow_table_offsets(self.cluster, node.hooks.unwritten, self._free_fraction))
+            tasks.create_task(follow_table_offsets(self.cluster, node.hooks.unwritten))
             while is_installing("tables"):
                 await sleep(1)
             if node.config.sprawl_table_worker and can_write_tables():
                 tasks.create_task(self._write())
-
-    def _free_fraction(self) -> float:
-        logs, files = self.services.logs, self.services.runtime.files
-        return 0.0 if logs.full else files.free_bytes(logs.directory) / max(files.total_bytes(logs.directory), 1)
 
     async def _write(self) -> None:
         node = self.services

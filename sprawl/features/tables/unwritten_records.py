@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
@@ -18,20 +17,11 @@ from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchRequestGroup
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 60.0
-_MIN_FREE_FRACTION: Final = 0.10
-"""Fraction of free disk space below which retention stops waiting for tables."""
 
 
-async def follow_table_offsets(
-    cluster: NodeRequests, unwritten: UnwrittenRecords, free_fraction: Callable[[], float]
-) -> None:
-    """Runs until the broker stops. `free_fraction` returns the free part of the disk, or raises `OSError`."""
+async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecords) -> None:
+    """Runs until the broker stops."""
     while True:
-        try:
-            unwritten.is_disk_low = free_fraction() < _MIN_FREE_FRACTION
-        except OSError as problem:
-            log.warning("free disk space is unknown, so retention keeps waiting for tables: %s", problem)
-            unwritten.is_disk_low = False
         offsets: dict[tuple[UUID, int], int] = {}
         for topic, _ in topics_with_tables(cluster.image):
             try:

@@ -30,17 +30,12 @@ class UnwrittenRecords:
     def __init__(self) -> None:
         self.next_offsets: Mapping[tuple[UUID, int], int] = {}
         """By topic ID and partition. An unknown offset counts as 0."""
-        self.is_disk_low = False
 
     def begin(self, log: Log) -> int | None:
         """Returns the first offset that the topic's table lacks, or None if the topic has no table."""
         if log.config.sprawl_table_mode == "off":
             return None
         return 0 if log.topic_id is None else self.next_offsets.get((log.topic_id, log.partition), 0)
-
-    def kept_on_disk(self, log: Log) -> int | None:
-        """Like `begin`, but lets expired records go if the disk would otherwise fill up."""
-        return None if self.is_disk_low else self.begin(log)
 
 
 async def _nothing() -> None:

@@ -43,6 +43,7 @@ from tools.simulate.cluster import SimulatedCluster, services_of
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.tables import rows_of
+from tools.simulated_runtime.files import SimulatedFileSystem
 
 SETTINGS = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
@@ -295,9 +296,8 @@ def test_table_writer_reads_old_records_from_segment_files(damaged: bool, monkey
 
 
 @pytest.mark.long
-def test_retention_waits_for_a_stalled_table_until_the_disk_is_low(monkeypatch: pytest.MonkeyPatch) -> None:
-    free_fractions = [0.5]
-    monkeypatch.setattr(TablesFeature, "_free_fraction", lambda _: free_fractions[-1])
+def test_retention_waits_for_a_stalled_table_on_a_nearly_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SimulatedFileSystem, "total_bytes", lambda files, path: 50 * files.free_bytes(path))
 
     async def story(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
         links = ClientLinks(cluster.world.driver.runtime, list(map("n{}".format, cluster.members)))
@@ -312,10 +312,10 @@ def test_retention_waits_for_a_stalled_table_until_the_disk_is_low(monkeypatch: 
             await member.machine.run(services.logs.retention.apply(log, services.runtime.clock.wall_ms() + 10**10))
             return log.log_start_offset
 
-        await asyncio.sleep(5)
-        assert await log_start() == 0
-        free_fractions.append(0.05)
         await asyncio.sleep(70)
+        assert await log_start() == 0
+        faults.down = False
+        await asyncio.sleep(180)
         assert await log_start() == 1
 
     play(story, kept_ms=0)
