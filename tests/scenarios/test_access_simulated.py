@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
+from sprawl.base.config.definitions import ConfigError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AclCreation,
@@ -16,12 +19,15 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.events import run_with_operator, until_told
 from tests.scenarios.operating import Operator
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 READ, WRITE = 3, 4
 DENY, ALLOW = 2, 3
 PREFIXED = 4
+AUTHORIZER = "authorizer.class.name"
+WITH_AUTHORIZER = {AUTHORIZER: "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
 
 
 def entry(name: str, principal: str, operation: int, permission: int, **more: Any) -> AclCreation:
@@ -58,5 +64,35 @@ def test_entries_count_on_every_node_within_a_second_and_not_for_nodes() -> None
         found = await until_told(operator, lambda found: any(each["kind"] == "acls-created" for each in found))
         assert not [each for each in found if str(each.get("principal")).startswith("Node:")]
 
-    settings = {"authorizer.class.name": "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
-    run_with_operator(story, settings=settings)
+    run_with_operator(story, settings=WITH_AUTHORIZER)
+
+
+async def restart_without_authorizer(operator: Operator, cluster: SimulatedCluster, **settings: str) -> SimulatedMember:
+    request = CreateAclsRequest(creations=[entry(TOPIC, "User:bob", READ, ALLOW)])
+    assert (await operator.ask_of("n1", request, CreateAclsResponse)).results[0].error_code == 0
+    member = cluster.members[3]
+    await member.stop()
+    del member.config[AUTHORIZER]
+    member.config |= settings
+    member.restart()
+    return member
+
+
+def test_broker_without_an_authorizer_does_not_serve_a_cluster_with_acls() -> None:
+    async def story(operator: Operator, cluster: SimulatedCluster) -> None:
+        member = await restart_without_authorizer(operator, cluster)
+        with pytest.raises(ConfigError) as raised:
+            await asyncio.wait_for(member.life, 60)
+        assert raised.value.key == AUTHORIZER
+
+    run_with_operator(story, settings=WITH_AUTHORIZER)
+
+
+def test_explicitly_empty_authorizer_disables_the_acls() -> None:
+    async def story(operator: Operator, cluster: SimulatedCluster) -> None:
+        member = await restart_without_authorizer(operator, cluster, **{AUTHORIZER: ""})
+        await eventually(lambda: member.ready, 60)
+        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=TOPIC)])
+        assert (await operator.ask_of(member.name, request, DescribeTopicPartitionsResponse)).topics[0].error_code == 0
+
+    run_with_operator(story, settings=WITH_AUTHORIZER)

@@ -297,6 +297,7 @@ def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -
     return users
 
 
+AUTHORIZER: Final = "authorizer.class.name"
 _AUTHORIZERS: Final = frozenset(
     {
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -322,7 +323,7 @@ class AccessConfig:
         STRING,
         "",
         "Enables access control lists (ACLs) when set to `StandardAuthorizer` or its full Kafka class name. If "
-        "empty, all clients have all permissions.",
+        "empty, all clients have all permissions. In a cluster with ACLs, it must be set, even if to an empty value.",
         Allowed(
             "empty or StandardAuthorizer, because Sprawl cannot load Java classes",
             lambda name: not name or name in _AUTHORIZERS,

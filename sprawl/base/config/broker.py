@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from sprawl import __version__
-from sprawl.base.config.access import AccessConfig, ListenerLogins, SaslConfig, logins_on
+from sprawl.base.config.access import AUTHORIZER, AccessConfig, ListenerLogins, SaslConfig, logins_on
 from sprawl.base.config.balance import BalanceConfig, ForecastConfig
 from sprawl.base.config.cluster import ClusterConfig
 from sprawl.base.config.consumer_groups import ConsumerGroupConfig
@@ -660,6 +660,23 @@ class BrokerConfig(
     @property
     def http_listeners(self) -> tuple[HttpAddress, ...]:
         return tuple(each for each in (self.http, self.registry_http) if each is not None)
+
+    @property
+    def is_local_only(self) -> bool:
+        """True if no other host can reach a Kafka or HTTP listener."""
+        return all(is_loopback(listener.host) for listener in (*self.all_endpoints, *self.http_listeners))
+
+    def require_authorizer(self) -> None:
+        """Rejects a missing authorizer setting in a cluster that has ACLs. Raises `ConfigError`.
+
+        A broker with only local, anonymous clients needs none, so that a restore or a link can be tried without one.
+        """
+        if AUTHORIZER not in self.given and (self.http_needs_login or not self.is_local_only):
+            raise self._error(
+                AUTHORIZER,
+                "is not set, so every client could bypass the cluster's ACLs. Set it to StandardAuthorizer, with "
+                "super.users. To give all clients full access, set it to an empty value.",
+            )
 
     @property
     def exposed(self) -> tuple[str, ...]:

@@ -14,7 +14,6 @@ from typing import Final
 from sprawl.base.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.delays import DELIVER_TO
-from sprawl.base.config.listeners import is_loopback
 from sprawl.base.contract.diagnosis import counted, some_names
 from sprawl.base.contract.links import LinkPlan, PlannedMirror
 from sprawl.base.contract.units import size_text
@@ -111,8 +110,7 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
 
 async def why_exposed(broker: BrokerConfig, source: SourceCluster) -> str | None:
     """Returns an obstacle if other hosts could read here what the source's ACLs protect. Raises `ClientError`."""
-    hosts = [endpoint.host for endpoint in broker.endpoints] + [http.host for http in broker.http_listeners]
-    if broker.has_authorizer or all(map(is_loopback, hosts)) or await source.version_of(DescribeAclsRequest) < 0:
+    if broker.has_authorizer or broker.is_local_only or await source.version_of(DescribeAclsRequest) < 0:
         return None
     return _WITHOUT_AUTHORIZER if await source.read(ALL_ACLS, _enforces_acls, channel=OPTIONAL) else None
 

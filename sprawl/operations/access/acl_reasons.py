@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from sprawl.base.config.access import AUTHORIZER
 from sprawl.base.config.listeners import has_logins
 from sprawl.base.contract.access import ExplainedAccess
 from sprawl.base.security.access import (
@@ -50,7 +51,6 @@ OPTIONS: Final = {
     ResourceType.CLUSTER: "--cluster",
 }
 """Names of the resource types in commands."""
-_AUTHORIZER: Final = "authorizer.class.name"
 _OF_LOGINS: Final = ("listeners", "listener.security.protocol.map", "ssl.client.auth")
 _SUPER_USERS: Final = "super.users"
 _OPEN: Final = (False, None, True)
@@ -131,7 +131,7 @@ async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> l
     settings = await access_settings(cluster)
     if not settings.checked:
         return [
-            Answer(each, True, f"all operations are allowed, because the brokers have no {_AUTHORIZER}")
+            Answer(each, True, f"all operations are allowed, because the brokers have no {AUTHORIZER}")
             for each in asked
         ]
     names = {question.resource.name for question in asked if _is_about_records(question)}
@@ -168,7 +168,7 @@ def answered(question: AccessQuestion, found: Iterable[AclEntry], settings: Sett
 
 async def access_settings(cluster: ClusterQueries) -> Settings:
     broker = str((await cluster.brokers())[0])
-    keys = [_AUTHORIZER, _SUPER_USERS, _EVERYONE, *_OF_LOGINS]
+    keys = [AUTHORIZER, _SUPER_USERS, _EVERYONE, *_OF_LOGINS]
     try:
         known = {one.name: one.value for one in await settings_of(cluster, "broker", broker, keys)}
     except ClusterRefusedError as problem:
@@ -178,7 +178,7 @@ async def access_settings(cluster: ClusterQueries) -> Settings:
     users = known.get(_SUPER_USERS, "")
     everyone = known.get(_EVERYONE, "false")
     return Settings(
-        checked=known.get(_AUTHORIZER) != "",
+        checked=known.get(AUTHORIZER) != "",
         super_users=None if users is None else frozenset(each.strip() for each in users.split(";")),
         everyone=None if everyone is None else everyone.strip().lower() == "true",
         has_logins=has_logins(*(known.get(key) or "" for key in _OF_LOGINS)),

@@ -24,6 +24,26 @@ def test_kafkas_authorizers_switch_access_control_on(name: str) -> None:
     assert not BrokerConfig.of({}).has_authorizer
 
 
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {
+            "listeners": "PLAINTEXT://0.0.0.0:9092",
+            "advertised.listeners": "PLAINTEXT://a:9092",
+            "sprawl.insecure": "true",
+        },
+        {"sprawl.http.listener": "0.0.0.0:9644", "sprawl.insecure": "true"},
+        {"listeners": "SASL_PLAINTEXT://127.0.0.1:9092", "sasl.enabled.mechanisms": "SCRAM-SHA-512"},
+    ],
+    ids=["remote clients", "remote HTTP clients", "authentication"],
+)
+def test_acls_require_the_authorizer_setting_unless_all_clients_are_local_and_anonymous(settings) -> None:
+    BrokerConfig.of({}).require_authorizer()
+    with pytest.raises(ConfigError) as raised:
+        BrokerConfig.of(settings).require_authorizer()
+    assert raised.value.key == "authorizer.class.name"
+
+
 @pytest.mark.parametrize("name", ["os.system", "com.example.MyAuthorizer", "standardauthorizer"])
 def test_cve_2023_25194_other_class_names_are_refused_and_never_loaded(name: str) -> None:
     with pytest.raises(ConfigError, match="StandardAuthorizer, because Sprawl cannot load Java classes"):
