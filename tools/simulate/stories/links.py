@@ -14,8 +14,10 @@ from itertools import product
 from typing import Final
 
 from sprawl.base.wire.client import ClientError
+from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.cluster.metadata.mirrors import STALE
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster, services_of
 from tools.simulate.damage import excuse_nothing
 from tools.simulate.faults import FaultKind, Nemesis, schedule
 from tools.simulate.link_incidents import LinkIncidents, eventually
@@ -37,11 +39,11 @@ from tools.simulate.links import (
 from tools.simulate.moving import CONSUMERS, SimulatedMove
 from tools.simulate.paces import ClientPace
 from tools.simulate.planting import Mutant, planted
-from tools.simulate.reading import read_log
+from tools.simulate.reading import read_log, read_records
 from tools.simulate.replica_churn import ReplicaChurn
 from tools.simulate.story import Story
 from tools.simulate.workload import SETTLING, ClientStage, RunningWorkloads
-from tools.simulate.workloads import compacted, delays
+from tools.simulate.workloads import delays
 from tools.simulate.workloads.streams_group import streams_settings
 
 _NODES: Final = 3
@@ -145,21 +147,37 @@ class _TwoClusters(Story):
         for topic, partitions in self.stage.topics.items():
             if topic == delays.DELAY_TOPIC:  # a link copies only its target
                 continue
+            settings = self.stage.invariants.newest_known_image().config(ConfigKind.TOPIC, topic)
+            compare = self._differing_keys if settings.get("cleanup.policy") == "compact" else self._missing_offsets
             for index in range(partitions):
-                lacking = partial(self._missing_offsets, topic, index)
-                await eventually(
-                    f"no offset of {topic}-{index} that the copy lacks", lacking, lambda offsets: not offsets
-                )
+                differences = partial(compare, topic, index)
+                await eventually(f"no difference in the copy of {topic}-{index}", differences, lambda found: not found)
 
     async def _missing_offsets(self, topic: str, index: int) -> list[int]:
-        """Returns the offsets that the copy lacks.
-
-        Each cluster compacts at its own pace, so only the last record of a compacted topic counts.
-        """
-        original = list((await read_log(self._at_source, topic, index)).items())
+        original = await read_log(self._at_source, topic, index)
         copied = await read_log(self._at_copy, topic, index)
-        required = original[-1:] if topic == compacted.TOPIC else original
-        return [offset for offset, value in required if copied.get(offset) != value]
+        return [offset for offset, value in original.items() if copied.get(offset) != value]
+
+    async def _differing_keys(self, topic: str, index: int) -> list[bytes]:
+        """Compares each key's current record, because each cluster compacts at its own pace.
+
+        Only a mirror that reports itself as stale may keep a deleted key.
+        """
+        original = await _current_records(self._at_source, topic, index)
+        copied = await _current_records(self._at_copy, topic, index)
+        is_stale = any(
+            STALE in services_of(member).image().config(ConfigKind.TOPIC, topic)
+            for member in self.copy.members.values()
+            if member.ready
+        )
+        keys = original.keys() if is_stale else original.keys() | copied.keys()
+        return sorted(key for key in keys if original.get(key) != copied.get(key))
+
+
+async def _current_records(links: ClientLinks, topic: str, index: int) -> dict[bytes, tuple[int, bytes]]:
+    """Returns the offset and the value of each key that is not deleted."""
+    newest = {bytes(record.key or b""): record for record in await read_records(links, topic, index)}
+    return {key: (record.offset, bytes(record.value)) for key, record in newest.items() if record.value is not None}
 
 
 class MoveStory(_TwoClusters):
