@@ -27,6 +27,7 @@ from tools.stored_format.archives import (
     tiered_value,
 )
 from tools.stored_format.stored_history import FIRST_TABLE_FORMAT, check_upsert_table
+from tools.stored_format.stored_queues import FIRST_QUEUE_FORMAT, check_queue
 from tools.stored_format.stored_safeguards import FIRST_FORMAT, admin, bucket_id, check_pin_and_pause
 from tools.stored_format.stored_state import check_login, read_committed, read_state
 
@@ -102,8 +103,11 @@ def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, mot
 @each_format(FORMATS[-1])
 def test_data_of_a_killed_cluster_of_an_earlier_version_loads_completely(written: str, tmp_path: Path) -> None:
     expected = unpacked(HERE / written / "cluster.tar.xz", tmp_path)
+    receipt = expected.pop("receipt") if int(written) >= FIRST_QUEUE_FORMAT else None
     with StoredNodes(tmp_path / "cluster", 3, expected.pop("settings"), {}) as server:
         opens_whole(server, expected)
+        if receipt is not None:
+            check_queue(server, receipt)
         if int(written) >= FIRST_FORMAT:
             check_pin_and_pause(server, int(written))
         keeps_its_user(server)

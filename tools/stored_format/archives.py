@@ -16,7 +16,6 @@ import json
 import tarfile
 import tempfile
 import time
-import urllib.request
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -27,10 +26,11 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from tools.harness.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
+from tools.harness.server import call
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
 from tools.harness.waiting import until
 from tools.harness.watermarks import watermarks
-from tools.stored_format import stored_history, stored_safeguards, stored_state
+from tools.stored_format import stored_history, stored_queues, stored_safeguards, stored_state
 
 BUCKET = "stored"
 #: Records and offsets must still be there when the archive is opened years later.
@@ -130,11 +130,7 @@ def register(http: int) -> None:
 
 def ask_registry(http: int, path: str, body: dict[str, Any] | None = None) -> Any:
     """Sends a request to the schema registry of the node with that HTTP port."""
-    data = None if body is None else json.dumps(body).encode()
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(f"http://127.0.0.1:{http}/v1/schema-registry{path}", data, headers)
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        return json.load(answer)
+    return call(http, "GET" if body is None else "POST", f"/v1/schema-registry{path}", body)
 
 
 def read(bootstrap: str) -> dict[str, Any]:
@@ -297,10 +293,11 @@ def three_nodes(program: Path, to: Path, *, trims: bool) -> None:
         with StoredNodes(directory / "cluster", 3, KEPT, {}, program) as server:
             write(server.bootstrap, 3, tiered=False)
             stored_safeguards.write_pin_and_pause(server)
+            receipt = stored_queues.write_queue(server)
             stored_state.write_state(server.bootstrap)
             if trims:
                 stored_history.trim_coordinator_logs(server.bootstrap)
-            found = _found(server.bootstrap)
+            found = {**_found(server.bootstrap), "receipt": receipt}
             server.kill()
         (directory / "expected.json").write_text(json.dumps({"settings": KEPT, **found}))
         _archive(directory, ["cluster", "expected.json"], to)
