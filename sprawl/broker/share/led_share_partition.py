@@ -48,6 +48,7 @@ from sprawl.broker.share.stored_holds import restored_states, stored_batches
 from sprawl.broker.share.waiting_records import StuckKey, waiting_records
 from sprawl.records.reading.mask_rules import MaskRules
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import INT32_MAX
 
 if TYPE_CHECKING:
     from sprawl.broker.share.queue_reading import QueueReader
@@ -529,6 +530,7 @@ class LedSharePartition:
         batches = tuple(batch for entry in (*unstored, *entries) for batch in entry.batches)
         start = self.records.start_offset
         finished = self.records.finished_records([entry.write for entry in entries])
+        finished = min(finished, INT32_MAX)  # it includes gaps, but Kafka's field has 32 bits
         size = PAGE_BATCHES if self.records.has_queue else len(batches) + 1
         for at in range(0, len(batches) or 1, size):
             update = StateUpdate(self.leader_epoch, start, finished, batches=batches[at : at + size])

@@ -140,7 +140,7 @@ class FetchedRecords:
 def describe_fetched(
     first: int, end: int, headers: Iterable[BatchHeader], aborted: Iterable[TransactionIndexEntry] = ()
 ) -> FetchedRecords:
-    """Describes a read of the log up to `end`, omitting the records of `aborted` transactions.
+    """Describes a read of the log up to `end`, omitting empty batches and the records of `aborted` transactions.
 
     Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps.
     """
@@ -154,7 +154,8 @@ def describe_fetched(
         if batch_end <= first:
             continue
         ends.append(batch_end)
-        if header.is_transactional and not header.is_control and _is_aborted(header, by_producer):
+        is_aborted = header.is_transactional and not header.is_control and _is_aborted(header, by_producer)
+        if is_aborted or not header.record_count:
             continue
         if spans and spans[-1][1] == batch_start:
             spans[-1] = (spans[-1][0], batch_end)
