@@ -108,8 +108,15 @@ class CleanableLog:
     stable_offset: int
     ratio: float
     overdue: bool
+    active: Segment
+    """The active segment at the time of the check. A reset removes it, as does a truncation of the range."""
     precedes_snapshot: bool = False
     """True if the range ends before the load offset of a coordinator's log."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """True if the log cannot be compacted any more, or if other records may take the offsets of the range."""
+        return not (self.log.may_replace(is_repair=False) and self.log.segments.has([self.active]))
 
 
 def is_uncleanable(config: TopicConfig, age_ms: int, stored_ms: int, end: int, table_end_offset: int | None) -> bool:
@@ -158,7 +165,7 @@ def due(
     overdue = now_ms - oldest > config.max_compaction_lag_ms
     if not overdue and not for_tombstones and ratio < config.min_cleanable_dirty_ratio:
         return None
-    return CleanableLog(log, start, until, stable_offset, ratio, overdue)
+    return CleanableLog(log, start, until, stable_offset, ratio, overdue, log.segments.active)
 
 
 async def add_to_key_map(
@@ -368,6 +375,8 @@ class Cleaner:
         try:
             await log.replacement.reindex_swapped(log.config.index_interval_bytes)
             keys, until = await self._build_key_map(work)
+            if work.is_outdated:
+                return False
             rules = self._rules(work, keys, until)
 
             runs = self._group_segments(log, until)
@@ -379,6 +388,8 @@ class Cleaner:
                 if not await self._compact(log, run, rules, unfinished):
                     return False  # otherwise, a later tombstone could be removed before the records that it deletes
 
+            if work.is_outdated:
+                return False  # no later run would map the keys of the new records
             log.index.mark_compacted(until)
             if log.config.remote_storage_enable:
                 self._waiting[log] = rules.tally.waiting

@@ -222,3 +222,23 @@ async def test_tombstone_that_expires_despite_a_new_replica_is_noticed(disk: Dis
     bug = Mutant("no second check", where, "until <= self._expirable_until(log)", "True")
     with planted(bug), pytest.raises(AssertionError, match="too early"):
         await test_tombstone_stays_for_a_replica_that_is_assigned_during_the_run(disk)
+
+
+@pytest.mark.parametrize("cut", ["reset", "truncation"])
+async def test_records_that_replace_those_of_a_pending_run_do_not_count_as_compacted(disk: Disk, cut: str) -> None:
+    async with small(disk, delete_retention_ms="0") as log:
+        put(log, [(b"kept", b"1")])
+        put(log, [(b"former", b"1"), (b"former", b"2")])
+        log.roll()
+        await log.make_stable()
+        work = due(log, log.log_end_offset, log._clock.wall_ms())
+        await (log.truncation.reset_to(0) if cut == "reset" else log.truncation.truncate_to(1))
+        await unguarded.cleaner(lambda: QUICK, RUNTIME, lambda: [log], lambda _: 0).clean(work)
+
+        put(log, [(b"deleted", b"1"), (b"deleted", None)])
+        for _ in range(3):
+            put(log, [(b"kept", b"1")] * 2)
+            log.roll()
+            assert await compact(log)
+            await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
+        assert set(dict((await contents(log)).values())) == {b"kept"}, "revived"
