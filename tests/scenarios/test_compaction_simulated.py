@@ -120,14 +120,23 @@ def test_the_cleaner_goes_by_settings_changed_while_it_runs() -> None:
 
 
 @pytest.mark.parametrize(
-    ("owner", "method"), [(Cleaner, "_group_segments"), (Cleaner, "_due"), (LogRetention, "apply"), (Scrubber, "scrub")]
+    ("owner", "method", "error"),
+    [
+        (Cleaner, "_group_segments", OverflowError),
+        (Cleaner, "_group_segments", ValueError),
+        (Cleaner, "_due", OverflowError),
+        (LogRetention, "apply", OverflowError),
+        (Scrubber, "scrub", OverflowError),
+    ],
 )
-def test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(monkeypatch, owner, method) -> None:
+def test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(
+    monkeypatch, owner, method, error
+) -> None:
     original = getattr(owner, method)
 
     def fail_for_the_topic(self, log, *rest):
         if log.topic == TOPIC:
-            raise OverflowError
+            raise error
         return original(self, log, *rest)
 
     async def story(cluster: SimulatedCluster) -> None:
@@ -144,7 +153,7 @@ def test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(m
         await asyncio.sleep(3)
         assert member.up and not member.endings, "the broker has stopped"
         [condition] = log_maintenance_failing.new_condition()(watch)
-        assert condition.subject.name == TOPIC and "OverflowError" in condition.cause
+        assert condition.subject.name == TOPIC and error.__name__ in condition.cause
 
         monkeypatch.undo()
         await asyncio.sleep(12)
@@ -164,7 +173,7 @@ def test_compaction_fault_that_stops_the_broker_is_noticed(monkeypatch) -> None:
     )
     with planted(bug), pytest.raises((AssertionError, OverflowError, TimeLimitError)):
         test_fault_in_the_maintenance_of_one_log_raises_an_alert_and_stops_nothing(
-            monkeypatch, Cleaner, "_group_segments"
+            monkeypatch, Cleaner, "_group_segments", OverflowError
         )
 
 

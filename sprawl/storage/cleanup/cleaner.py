@@ -372,6 +372,7 @@ class Cleaner:
     async def _clean(self, work: CleanableLog) -> bool:
         log = work.log
         before = work.log.size_bytes
+        local_start = log.local_start_offset
         try:
             await log.replacement.reindex_swapped(log.config.index_interval_bytes)
             keys, until = await self._build_key_map(work)
@@ -396,12 +397,14 @@ class Cleaner:
             else:
                 self._waiting.pop(log, None)
                 log.index.mark_tombstones(rules.tally)
-        except ReadInvalidatedError, ValueError:
-            return False  # the log was cut or closed meanwhile
+        except ReadInvalidatedError:
+            return False
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self._record_failure(log, error)
             return False
         except Exception as error:  # noqa: BLE001 - the event loop logs it
+            if isinstance(error, ValueError) and (work.is_outdated or log.local_start_offset != local_start):
+                return False  # a segment's file was closed meanwhile
             record_fault(log, "compaction", error)
             self._record_failure(log, error)
             return False
