@@ -177,7 +177,10 @@ def test_compaction_fault_that_stops_the_broker_is_noticed(monkeypatch) -> None:
         )
 
 
-@pytest.mark.parametrize(("missed", "storage"), [("tombstone", "disk"), ("marker", "disk"), ("tombstone", "tier")])
+@pytest.mark.parametrize(
+    ("missed", "storage"),
+    [("tombstone", "disk"), ("marker", "disk"), ("tombstone", "tier"), ("marker", "no longer compacted")],
+)
 @pytest.mark.parametrize("leader", ["same", "new"])
 def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed, leader, storage) -> None:
     """A stopped broker's replica is taken away, and given back before it starts. A new leader has removed nothing."""
@@ -204,6 +207,9 @@ def test_replica_that_missed_an_expired_tombstone_or_marker_starts_again(missed,
             await asyncio.sleep(1.5)
 
         await operator.set(2, TOPIC, "min.cleanable.dirty.ratio", "1")
+        if storage == "no longer compacted":
+            await operator.set(2, TOPIC, "retention.ms", "-1")
+            await operator.set(2, TOPIC, "cleanup.policy", "delete")
         if leader == "new":
             await operator.move([3])
             await operator.moved()

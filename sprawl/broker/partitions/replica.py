@@ -218,7 +218,7 @@ class Replica(LogOwner):
         self.end_hold()
         self.waiting.reject(_leader_changed_error(self, image.leader_epoch))
         self.watchers.changed()
-        may_miss_expiry = not self.in_isr and self.log.config.compacts
+        may_miss_expiry = not self.in_isr and (self.log.config.compacts or self._node_id in self._adding)
         is_replicated = self.leader != NO_LEADER and self.log.config.durability is not Durability.STORE
         self.awaits_loss_check = is_replicated and (may_miss_expiry or self.may_miss_accepted_loss())
         if self.awaits_loss_check:
