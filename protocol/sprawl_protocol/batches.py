@@ -220,16 +220,11 @@ def end_of_whole(buf: memoryview, pos: int) -> int:
     return pos
 
 
-def begins_with_filler(buf: Buffer) -> bool:
-    """Returns True if the first batch is a *filler*: a batch without records, which only brokers need."""
-    if len(buf) < HEADER_SIZE:
-        return False
-    length, count = _FILLER_FIELDS.unpack_from(buf, 0)
-    return bool(count == 0 and LOG_OVERHEAD + length == HEADER_SIZE)
-
-
 def between_fillers(buf: Buffer) -> list[Buffer]:
-    """Returns the runs of batches that remain without the fillers. `buf` has whole batches only."""
+    """Returns the runs of batches that remain without the *fillers*, which have no records.
+
+    `buf` has whole batches only.
+    """
     runs: list[Buffer] = []
     begin = pos = 0
     while pos < len(buf):

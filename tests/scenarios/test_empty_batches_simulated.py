@@ -58,7 +58,8 @@ def test_consumer_of_a_compacted_topic_gets_only_records(configs: dict[str, str]
     run_tiered_cluster(1, story, settings=SETTINGS)
 
 
-def test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end() -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+def test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end(restarts: bool) -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(configs=ON_DISK)
         for _ in range(2):
@@ -66,6 +67,10 @@ def test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end()
             await skip_offsets(world, 5)
             await skip_offsets(world, 5)
         await asyncio.sleep(1)
+        if restarts:
+            await world.cluster.members[1].stop()
+            world.cluster.members[1].start()
+            await world.until(lambda: world.leader is not None and world.leader.replica.established)
         for max_bytes in (1, 1 << 20):
             assert await record_counts(world, max_bytes) == [1, 1, 0], "empty batches"
 
@@ -87,4 +92,4 @@ def test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end()
 )
 def test_empty_batch_for_a_consumer_is_noticed(bug: Mutant) -> None:
     with planted(bug), pytest.raises(AssertionError, match="empty batches"):
-        test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end()
+        test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end(restarts=False)

@@ -21,7 +21,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.reading import LogRead, LogRegion
-from sprawl_protocol.batches import HEADER_SIZE, begins_with_filler, between_fillers
+from sprawl_protocol.batches import HEADER_SIZE, between_fillers
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.primitives import Buffer
 
@@ -150,11 +150,11 @@ class SlowReads:
         return log.config.compacts or log.bounds.current.was_compacted or offset < log.fillers_until
 
     def _must_filter(self, partition: Partition, offset: int, read: LogRead) -> bool:
-        """Returns True if the batches must be searched for fillers. In other logs, only the first one is checked."""
+        """Returns True if the batches must be searched for fillers. Any file may have some, whatever its topic."""
         if not self._hides_fillers or not read.size:
             return False
-        is_remote = offset < partition.log.local_start_offset
-        return is_remote or self._may_have_fillers(partition, offset) or begins_with_filler(read.buffers[0])
+        log = partition.log
+        return read.location is not None or offset < max(log.local_start_offset, log.fillers_until)
 
     async def _without_fillers(
         self, partition: Partition, first: LogRead, offset: int, until: int, room: int, size: int
