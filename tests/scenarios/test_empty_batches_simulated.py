@@ -83,7 +83,7 @@ def test_consumer_skips_gaps_of_an_uncompacted_topic_and_still_reaches_its_end(r
         Mutant(
             "all are sent",
             "sprawl.broker.handlers.fetch:ConsumerFetch.new_slow_reads",
-            "not _is_repair(context)",
+            "not _copies_log(context)",
             "False",
         ),
         Mutant("memory is not filtered", "sprawl.storage.log.log:Log._add_to_tail", "self.fillers_until = end", "pass"),

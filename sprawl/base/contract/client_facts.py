@@ -13,6 +13,8 @@ LONGEST_NAME: Final = 250
 
 HTTP_CLIENT_ID: Final = "http"
 """The client id of all callers of the HTTP API, for quotas and in groups."""
+LINK_CLIENT_PREFIX: Final = "sprawl-link-"
+"""The client ID of a link at its source, without the link's name."""
 
 
 class ClientName(Struct, frozen=True, array_like=True, gc=False):

@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from sprawl.base.contract.client_facts import ClientName
+from sprawl.base.contract.client_facts import LINK_CLIENT_PREFIX, ClientName
 from sprawl.base.runtime import Clock
 from sprawl.base.security.access import NODE, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import Later, RequestContext
@@ -293,7 +293,7 @@ class ConsumerFetch(PendingFetch):
             context.connection,
             prefetch_remote,
             with_aborted=self.with_aborted,
-            hides_fillers=not _is_repair(context),
+            hides_fillers=not _copies_log(context),
             is_piece=context.has_window and self.request.max_bytes > INITIAL_WINDOW,
         )
 
@@ -423,6 +423,11 @@ def _readable(router: Router, context: RequestContext, entry: SessionPartition) 
 def _is_repair(context: RequestContext) -> bool:
     """Returns True for another broker's own fetch."""
     return context.peer is not None and not context.is_forwarded
+
+
+def _copies_log(context: RequestContext) -> bool:
+    """Returns True for a broker or a link. Both need the empty batch that keeps a producer's last sequence."""
+    return _is_repair(context) or context.client_id.startswith(LINK_CLIENT_PREFIX)
 
 
 def _prefetch_remote(router: Router, context: RequestContext, session: FetchSession) -> None:

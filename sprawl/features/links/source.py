@@ -23,6 +23,7 @@ from typing import Final, Protocol, cast
 
 from sprawl.base.client.topic_client import Leader, Place, fetch_of
 from sprawl.base.config import listeners
+from sprawl.base.contract.client_facts import LINK_CLIENT_PREFIX
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import InThread
 from sprawl.base.security.key_stores import client_context
@@ -290,7 +291,7 @@ class SourceCluster:
         tls = await self._tls()
         for host, port in self._candidates(broker):
             client = KafkaClient(
-                self._runtime, client_id=client_id or f"sprawl-link-{self._link}", timeout=_CONNECT_SECONDS, tls=tls
+                self._runtime, client_id=client_id or LINK_CLIENT_PREFIX + self._link, timeout=_CONNECT_SECONDS, tls=tls
             )
             connection = _SourceConnection(client, host)
             try:

@@ -87,6 +87,24 @@ def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: 
     run_linked_pair(story, {"log.cleaner.backoff.ms": "1000"}, compacted)
 
 
+def test_producer_continues_after_a_promotion_although_the_source_has_compacted_its_last_batch() -> None:
+    async def story(pair: Pair) -> None:
+        await eventually("a leader", lambda: log_bounds(pair.at_source, TOPIC, 0))
+        producer = {"producer_id": 7, "producer_epoch": 0}
+        await pair.put(pair.at_source, b"lasting", key=b"other", **producer, base_sequence=0)
+        await pair.put(pair.at_source, b"replaced", **producer, base_sequence=1)
+        await pair.put(pair.at_source, b"newer")
+        await asyncio.sleep(10)
+        await pair.follow()
+        await pair.until((0, 3))
+        await pair.ask("promote", **NOW)
+        await asyncio.sleep(1)
+        await pair.put(pair.at_copy, b"next", **producer, base_sequence=2)
+
+    compacted = {"cleanup.policy": "compact", "max.compaction.lag.ms": "2000"}
+    run_linked_pair(story, {"log.cleaner.backoff.ms": "1000"}, compacted)
+
+
 def test_only_a_forced_promotion_aborts_an_open_transaction() -> None:
     async def story(pair: Pair) -> None:
         writer = TransactionWriter(pair.runtime, ["n1"], "cashier")
