@@ -34,7 +34,7 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import Compactor, Rules
 from sprawl.storage.cleanup.faults import confined_to, record_fault
 from sprawl.storage.cleanup.key_map import KeyMap
-from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import aging_since, expire_together, must_stay_apart, tombstones_kept_from
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
@@ -459,7 +459,7 @@ class Cleaner:
             if segment.base_offset >= until or segment is log.segments.active:
                 break
             fits = runs and size + segment.size <= log.config.max_segment_bytes
-            fits = fits and _may_merge(log.config, newest, segment)
+            fits = fits and _may_merge(log.config, newest, segment, self._clock.wall_ms())
             if fits and segment.next_offset - runs[-1][0].base_offset <= MAX_OFFSET_DELTA:
                 runs[-1].append(segment)
                 size += segment.size
@@ -551,8 +551,10 @@ class Cleaner:
             await self._throttler.throttle(size)
 
 
-def _may_merge(config: TopicConfig, first: Segment, second: Segment) -> bool:
+def _may_merge(config: TopicConfig, first: Segment, second: Segment, now_ms: int) -> bool:
     """A segment without timestamps, such as one whose records are all removed, takes the age of any with timestamps."""
+    if must_stay_apart(config, max(first.max_timestamp, second.max_timestamp), now_ms):
+        return False
     only_one_has_timestamps = (first.max_timestamp > 0) != (second.max_timestamp > 0)
     return only_one_has_timestamps or expire_together(config, first.newest_ms, second.newest_ms)
 

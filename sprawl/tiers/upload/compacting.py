@@ -35,7 +35,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.cleaner import CleanerSettings, add_to_key_map, compacted, is_uncleanable, retry_seconds
 from sprawl.storage.cleanup.compaction import Compactor, Rules
 from sprawl.storage.cleanup.key_map import KeyMap
-from sprawl.storage.cleanup.log_retention import aging_since, expire_together, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import aging_since, expire_together, must_stay_apart, tombstones_kept_from
 from sprawl.storage.cleanup.walking import IoThrottler
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.large_batches import cost_of
@@ -226,7 +226,7 @@ class TierCompaction:
             run.newest.has_skipped_records = True
             return  # the log was truncated within the segment
         sources: list[tuple[Entry, Manifest]] = []
-        for neighbor in mergeable_entries(catalog, entry, run.until, partition.config):
+        for neighbor in mergeable_entries(catalog, entry, run.until, partition.config, self._runtime.clock.wall_ms()):
             manifest = await self._manifest(run.key, neighbor)
             if sources and manifest.chunks[0].offset < neighbor.segment.base_offset:
                 break  # its first batch is also the last one of the segment before
@@ -359,7 +359,7 @@ def _aborted_in(manifests: Iterable[Manifest]) -> AbortedBatches:
     return AbortedBatches(aborted for manifest in manifests for aborted in manifest.aborted)
 
 
-def mergeable_entries(catalog: Catalog, first: Entry, until: int, config: TopicConfig) -> list[Entry]:
+def mergeable_entries(catalog: Catalog, first: Entry, until: int, config: TopicConfig, now_ms: int) -> list[Entry]:
     """Returns `first` and the following entries that can be merged with it into one segment. Pure.
 
     Only entries smaller than half of `segment.bytes` are merged, and only if retention would delete them together.
@@ -375,7 +375,10 @@ def mergeable_entries(catalog: Catalog, first: Entry, until: int, config: TopicC
         small = 2 * max(run[-1].segment.size, following.segment.size) < segment_bytes and size <= segment_bytes
         if not follows or not small or following.end_offset > until:
             break
-        if (following_ms := following.segment.max_timestamp) > 0:
+        following_ms = following.segment.max_timestamp
+        if must_stay_apart(config, max(newest_ms, following_ms), now_ms):
+            break
+        if following_ms > 0:
             if newest_ms > 0 and not expire_together(config, newest_ms, following_ms):
                 break
             newest_ms = following_ms

@@ -242,3 +242,17 @@ async def test_records_that_replace_those_of_a_pending_run_do_not_count_as_compa
             assert await compact(log)
             await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
         assert set(dict((await contents(log)).values())) == {b"kept"}, "revived"
+
+
+async def test_merges_do_not_renew_a_segment_with_a_future_timestamp(disk: Disk) -> None:
+    settings = config(cleanup_policy="compact,delete", retention_ms=str(7 * DAY_MS), min_cleanable_dirty_ratio="0")
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, settings)
+        now_ms = log._clock.wall_ms()
+        await write_segment(log, b"future", now_ms + 365 * DAY_MS)
+        log.segments[0].modified_ms = now_ms - 8 * DAY_MS
+        for days in (2, 1, 0):
+            await write_segment(log, b"busy", now_ms - days * DAY_MS)
+            assert await compact(log)
+        await manager.retention.apply(log, now_ms)
+        assert await keys_of(log) == {b"busy"}, "never expires"

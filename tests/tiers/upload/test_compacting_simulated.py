@@ -247,3 +247,23 @@ def test_future_timestamp_keeps_no_later_record_in_the_tier(configs: dict[str, s
         assert max(world.catalog().compacted_until, world.leader.log.log_start_offset) == 4
 
     run_tiered_cluster(1, story, settings=SETTINGS)
+
+
+def test_merges_do_not_renew_a_tiered_segment_with_a_future_timestamp() -> None:
+    async def story(world: TieredWorld) -> None:
+        configs = {"cleanup.policy": "compact,delete", "retention.ms": "20000", "max.compaction.lag.ms": "1000"}
+        await world.start(configs=CONFIGS | configs)
+        await produce(world, b"busy", b"value")
+
+        async def append_future_record() -> None:
+            assert world.leader is not None
+            batch = memoryview(build_batch([Record(0, 2**50, b"future", b"value")]))
+            world.leader.log.append(batch, headers(batch), world.leader.leader_epoch, now_ms=0)
+
+        await world.cluster.members[1].machine.run(append_future_record())
+        for _ in range(20):
+            await produce(world, b"busy", b"value")
+            await asyncio.sleep(3)
+        assert world.leader.log.log_start_offset > 1, "never expires"
+
+    run_tiered_cluster(1, story, settings=SETTINGS)

@@ -69,7 +69,9 @@ def test_records_stay_at_most_a_fiftieth_longer_than_their_retention() -> None:
 def test_compaction_merges_no_segments_that_retention_would_delete_far_apart(policy, is_merged_whole) -> None:
     chain = [entry(number) for number in range(96)]
     config = TopicConfig.of({"cleanup.policy": policy, "retention.ms": str(DAY_MS)})
-    merged = mergeable_entries(SimpleNamespace(chain=chain), chain[0], len(chain), config)
+    merged = mergeable_entries(
+        SimpleNamespace(chain=chain), chain[0], len(chain), config, chain[-1].segment.max_timestamp
+    )
     assert len(merged) == 96 if is_merged_whole else len(merged) * QUARTER_MS <= DAY_MS / 8
 
 
