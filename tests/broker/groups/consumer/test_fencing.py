@@ -2,10 +2,11 @@
 
 import asyncio
 from dataclasses import replace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import MemberState
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api_errors import raises_code
@@ -125,3 +126,13 @@ async def test_offsets_expire_from_when_the_group_became_empty_also_after_a_fail
 
     async with Consumers(it.log) as it:
         assert [at_ms for _, at_ms in it.led.shard(0).expiries(GROUP)] == [expires_ms]
+
+
+@on_virtual_time
+async def test_no_offset_expires_until_the_pattern_of_a_restarted_member_is_resolved():
+    async with Consumers() as it:
+        await it.commit(1, member_of("a", await it.beat("a")))
+        await it.beat("a", epoch=-1)
+        with patch.object(ConsumerGroup, "due_regexes", return_value=frozenset()):
+            await it.beat("b", topics=frozenset(), regex="t.*")
+        assert not list(it.led.shard(0).expiries(GROUP))
