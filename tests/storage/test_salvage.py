@@ -10,10 +10,12 @@ import pytest
 from sprawl.base.runtime.real.keyvalue import RocksStore
 from sprawl.storage.cleanup.log_retention import expired
 from sprawl.storage.files.damage_markers import mark_no_other_replica
+from sprawl.storage.files.intact_runs import scan_segment
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
 from sprawl.storage.files.log_copies import CopySources, store_sources
 from sprawl.storage.files.log_start_file import save_tier_start
 from sprawl.storage.files.producers import ProducerStates
+from sprawl.storage.files.segment import file_name
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.salvage import salvage_logs
@@ -77,25 +79,68 @@ async def test_only_the_damaged_batch_is_lost(disk, batch, position):
     await check_sound_without(disk, lost)
 
 
+async def write_lookalikes(disk, inner, place):
+    """Writes six records, each with batches in its value or in its last header. Returns the size of one."""
+    foreign = b"".join(
+        build_batch([Record(offset, 1, None, b"foreign")], base_offset=offset, leader_epoch=3) for offset in inner
+    )
+    record = Record(0, 1000, None, foreign) if place == "value" else Record(0, 1000, None, b"", [("raw", foreign)])
+    async with disk.log() as log:
+        for _ in range(6):
+            batch = memoryview(build_batch([record]))
+            log.append(batch, headers(batch), 3, 1000)
+            await written(log)
+        return log.size_bytes // 6
+
+
+async def check_only_loss(disk, lost):
+    await find_damage(disk)
+    assert [loss.lost for loss in await salvage(disk)] == [[range(lost, lost + 1)]]
+    async with disk.log() as log:
+        assert await offsets(log) == [offset for offset in range(6) if offset != lost]
+
+
 @pytest.mark.parametrize("position", [8, 11, 16, 30], ids="huge-length length magic timestamp".split())
 @pytest.mark.parametrize("inner", [range(3, 4), range(3, 6), range(6)], ids=str)
 @pytest.mark.parametrize("damaged", [3, 5])
 async def test_batches_inside_a_damaged_value_never_become_records(disk, damaged, inner, position):
-    value = b"".join(
-        build_batch([Record(offset, 1, None, b"foreign")], base_offset=offset, leader_epoch=3) for offset in inner
-    )
-    async with disk.log() as log:
-        for _ in range(6):
-            batch = memoryview(build_batch([Record(0, 1000, None, value)]))
-            log.append(batch, headers(batch), 3, 1000)
-            await written(log)
-        size = log.size_bytes // 6
+    size = await write_lookalikes(disk, inner, "value")
     disk.flip(disk.segments[0], damaged * size + position)
-    await find_damage(disk)
+    await check_only_loss(disk, damaged)
 
-    assert [loss.lost for loss in await salvage(disk)] == [[range(damaged, damaged + 1)]]
-    async with disk.log() as log:
-        assert await offsets(log) == [offset for offset in range(6) if offset != damaged]
+
+@pytest.mark.parametrize("position", [0, 8, 9, 16, 30], ids="offset negative-length length magic timestamp".split())
+@pytest.mark.parametrize("damaged", [3, 5])
+async def test_batch_in_the_last_header_of_a_damaged_batch_never_becomes_a_record(disk, damaged, position):
+    """Unlike a batch in a value, it ends exactly where the next batch starts, or with the file."""
+    size = await write_lookalikes(disk, [damaged], "header")
+    disk.flip(disk.segments[0], damaged * size + position)
+    await check_only_loss(disk, damaged)
+
+
+async def test_file_that_is_shortened_to_the_end_of_a_value_does_not_prove_the_batches_in_it(disk):
+    await write_lookalikes(disk, range(3, 6), "value")
+    disk.segments[0].write_bytes(disk.segments[0].read_bytes()[:-1])
+    await check_only_loss(disk, 5)
+
+
+@pytest.mark.parametrize("damaged", [3, 5])
+async def test_batches_inside_a_damaged_value_are_not_set_aside_for_an_import(disk, damaged):
+    size = await write_lookalikes(disk, range(3, 6), "value")
+    disk.flip(disk.segments[0], damaged * size + 30)
+    await check_only_loss(disk, damaged)
+
+    set_aside = [path.read_bytes() for path in disk.path.glob("cut.*-stray/orders-0/*.log")]
+    assert {header.size for data in set_aside for _, header in headers(data)} == {size}
+
+
+@pytest.mark.parametrize("next_offset", [1, 5], ids=["contiguous", "gap"])
+async def test_checksum_tells_a_wrong_length_from_a_shortened_file(disk, tmp_path, next_offset):
+    segment = tmp_path / file_name(0)
+    record = Record(0, 1, None, b"value")
+    segment.write_bytes(b"".join(build_batch([record], base_offset=offset) for offset in (0, next_offset)))
+    disk.flip(segment, 9)
+    assert [run.start for run in (await scan_segment(disk.runtime.files, str(segment))).runs] == [next_offset]
 
 
 async def test_search_that_counts_as_proof_is_noticed(disk):

@@ -4,13 +4,15 @@ It needs neither an open log nor an index, and its memory does not grow with the
 cover its offset, so a batch also has to agree with its neighbors. The functions raise `OSError`.
 
 A record's value may itself contain batches, so a search after damage proves nothing. Adjacent batches count only if the
-length fields lead to one of them from the file's start, or if they end with the file, as those in a value cannot.
+length fields lead to one of them from the file's start, or if they end with the file and no header claims their bytes.
+Those inside a damaged batch are ignored, if its length or its checksum shows where it ends.
 """
 
 from __future__ import annotations
 
 import posixpath
 import re
+import struct
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
@@ -18,15 +20,20 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import Final
 
+from crc32c import crc32c
+
 from sprawl.base.runtime import Buffer, File, FileSystem
 from sprawl.base.runtime.interface import is_damage
 from sprawl.storage.files.segment import CLEANED, size_at
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.files.volume import SLICE_BYTES, Volume
+from sprawl_protocol.batches import CRC_FROM
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, read_header
 
 _MAGIC_POSITION: Final = 16
+_HEADER_FIELDS: Final = struct.Struct(">q9xI2xi")
+"""The base offset, the checksum and the last offset delta."""
 _PAGE_BYTES: Final = 4096
 _STEPS_PER_ITERATION: Final = 500
 
@@ -109,13 +116,13 @@ class BatchScanner:
         wanted_bytes = SLICE_BYTES
         steps = 0
         while position + HEADER_SIZE <= end:
-            data = await self._read(position, min(wanted_bytes, end - position))
+            data = await self.read(position, min(wanted_bytes, end - position))
             view = memoryview(data)
             wanted_bytes = SLICE_BYTES
             at = 0
             while at + HEADER_SIZE <= len(data):
                 size = size_at(view, at)
-                is_plausible = self._is_plausible(view, at) and HEADER_SIZE <= size <= end - position - at
+                is_plausible = self.is_plausible(view, at) and HEADER_SIZE <= size <= end - position - at
                 if is_plausible and at + size > len(data):
                     wanted_bytes = max(size, SLICE_BYTES)
                     break
@@ -132,11 +139,11 @@ class BatchScanner:
             position += at
             await sleep(0)
 
-    def _is_plausible(self, view: memoryview, at: int) -> bool:
+    def is_plausible(self, view: memoryview, at: int) -> bool:
         """Rejects most random bytes before they cost a checksum, whose length could be that of the whole file."""
         return view[at + _MAGIC_POSITION] == MAGIC and int.from_bytes(view[at : at + 8], "big") in self._offsets
 
-    async def _read(self, position: int, size: int) -> bytes | bytearray:
+    async def read(self, position: int, size: int) -> bytes | bytearray:
         if self._volume is not None:
             await self._volume.prefetch(self._file, position, size)
         data, is_readable = await read_with_zeros(self._file, position, size)
@@ -171,28 +178,84 @@ class _BatchChain:
     is_proven: bool = False
 
 
+class _DamagedBatch:
+    """A batch that the length fields lead to, but that is not intact. Any field of its header may be wrong."""
+
+    def __init__(self, scanner: BatchScanner, position: int, header: memoryview) -> None:
+        self._scanner = scanner
+        self.start = position
+        self.claimed_end = position + size_at(header, 0)
+        self.has_magic = header[_MAGIC_POSITION] == MAGIC
+        self.is_plausible = scanner.is_plausible(header, 0)
+        base_offset, self._stored_crc, last_offset_delta = _HEADER_FIELDS.unpack_from(header)
+        self._next_offset = base_offset + last_offset_delta + 1
+        self._crc = 0
+        self._crc_end = position + CRC_FROM
+
+    async def ends_at(self, position: int, next_offset: int | None) -> bool:
+        """Takes growing positions, each with the base offset of the batch there, or None at the end of the file."""
+        if self.has_magic and position == self.claimed_end:
+            return True
+        is_claimed = self.is_plausible and position < self.claimed_end
+        if not is_claimed and next_offset not in (None, self._next_offset):
+            return False  # among millions of positions, the checksum could match by chance
+        while self._crc_end < position:
+            data = await self._scanner.read(self._crc_end, min(position - self._crc_end, SLICE_BYTES))
+            self._crc = crc32c(data, self._crc)
+            self._crc_end += len(data)
+        return self._crc == self._stored_crc
+
+
 class _ChainTracker:
     """Groups the batches of a scan into chains, and follows the length fields through damaged batches."""
 
-    def __init__(self, file: File) -> None:
+    def __init__(self, file: File, scanner: BatchScanner) -> None:
         self._file = file
+        self._scanner = scanner
         self.chains: list[_BatchChain] = []
+        self.has_ignored_batches = False
         self._boundary = 0
         """The next position at which a batch must start, or the file's size if the length fields lead nowhere."""
+        self._damaged: _DamagedBatch | None = None
+        """The last damaged batch after the proven ones, which may contain the batches that were found since."""
 
-    async def add(self, position: int, size: int) -> None:
-        while self._boundary < position:
-            header, _ = await read_with_zeros(self._file, self._boundary, HEADER_SIZE)
-            length = size_at(memoryview(header), 0)
-            self._boundary = self._boundary + length if length >= HEADER_SIZE else self._file.size
+    async def add(self, position: int, header: BatchHeader) -> None:
+        await self._follow_lengths(position)
+        await self._ignore_enclosed(position, header.base_offset)
 
         if not self.chains or self.chains[-1].end != position:
             self.chains.append(_BatchChain(position, position))
         chain = self.chains[-1]
-        chain.end += size
-        chain.is_proven |= position == self._boundary or chain.end == self._file.size
-        if chain.is_proven:
+        chain.end += header.size
+        if position == self._boundary or chain.is_proven:
+            chain.is_proven = True
             self._boundary = chain.end
+            self._damaged = None
+
+    async def finish(self) -> None:
+        """Decides on a chain that ends with the file, which may also have been shortened within a value."""
+        size = self._file.size
+        await self._ignore_enclosed(size, None)
+        is_shortened = self._damaged is not None and self._damaged.is_plausible and self._damaged.claimed_end > size
+        if self.chains and self.chains[-1].end == size and not is_shortened:
+            self.chains[-1].is_proven = True
+
+    async def _follow_lengths(self, position: int) -> None:
+        while self._boundary < position:
+            header, _ = await read_with_zeros(self._file, self._boundary, HEADER_SIZE)
+            batch = _DamagedBatch(self._scanner, self._boundary, memoryview(header))
+            if self._damaged is None or batch.is_plausible:
+                self._damaged = batch
+            self._boundary = batch.claimed_end if batch.claimed_end >= batch.start + HEADER_SIZE else self._file.size
+
+    async def _ignore_enclosed(self, position: int, next_offset: int | None) -> None:
+        """Drops the chains inside the damaged batch, if that ends at `position`."""
+        damaged = self._damaged
+        if damaged is not None and await damaged.ends_at(position, next_offset):
+            self._boundary = position
+            while self.chains and self.chains[-1].start > damaged.start:
+                self.chains.pop()
+                self.has_ignored_batches = True
 
 
 async def scan_segment(
@@ -200,7 +263,8 @@ async def scan_segment(
 ) -> ScannedSegment:
     """Reads a whole file. `known_end` is the offset at which it should end, which confirms its last batch."""
     with closing(files.open(path)) as file:
-        scanner, tracker = BatchScanner(file, volume), _ChainTracker(file)
+        scanner = BatchScanner(file, volume)
+        tracker = _ChainTracker(file, scanner)
 
         async def read(chains: Iterable[_BatchChain], tracker: _ChainTracker | None = None) -> ScannedSegment:
             segment = ScannedSegment(path, _base_of(path), file.size)
@@ -208,7 +272,7 @@ async def scan_segment(
             for chain in chains:
                 async for position, header, _ in scanner.batches(chain.start, chain.end):
                     if tracker is not None:
-                        await tracker.add(position, header.size)
+                        await tracker.add(position, header)
                     if previous is not None:
                         _add_if_in_sequence(segment, *previous, header.base_offset, is_last=False)
                     previous = position, header
@@ -217,7 +281,9 @@ async def scan_segment(
             return segment
 
         segment = await read([_BatchChain(0, file.size)], tracker)
-        if unproven := [chain for chain in tracker.chains if not chain.is_proven]:
+        await tracker.finish()
+        unproven = [chain for chain in tracker.chains if not chain.is_proven]
+        if unproven or tracker.has_ignored_batches:
             segment = await read(chain for chain in tracker.chains if chain.is_proven)
             segment.unproven_runs = (await read(unproven)).runs
     segment.is_readable = scanner.is_readable
