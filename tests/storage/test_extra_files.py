@@ -14,6 +14,7 @@ from sprawl.storage.files.log_bounds import BoundsFile
 from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
 from sprawl.storage.files.segment import file_name
 from sprawl.storage.files.stray_copies import StrayCopies
+from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.batches import empty_batch
@@ -90,6 +91,25 @@ async def test_expired_segment_that_is_put_back_is_deleted_again(disk):
     (disk.path / "orders-0" / file_name(0)).write_bytes(expired)
 
     await check_intact(disk, range(8, 12))
+    assert (len(disk.segments), importable(disk)) == (1, [])
+
+
+async def test_interrupted_deletion_of_a_segment_with_batches_in_its_values_sets_nothing_aside(disk):
+    inner = build_batch([Record(100, 1, None, b"foreign")], base_offset=100, leader_epoch=0)
+    batch = memoryview(build_batch([Record(0, 1000, None, bytes(inner) * (SLICE_BYTES // len(inner) // 3))]))
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, config())
+        for _ in range(4):
+            log.append(memoryview(bytearray(batch)), headers(batch), 0, 1000)
+        await written(log)
+        await fill(log, 4)
+        expired = disk.segments[0].read_bytes()
+        log.start.advance(4)
+        await manager.retention.drop_below_start(log)
+
+    (disk.path / "orders-0" / file_name(0)).write_bytes(expired)
+
+    await check_intact(disk, range(4, 8))
     assert (len(disk.segments), importable(disk)) == (1, [])
 
 

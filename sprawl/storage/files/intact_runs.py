@@ -309,12 +309,18 @@ def _add_if_in_sequence(
 
 async def end_of_intact_batches(files: FileSystem, path: str) -> int:
     """Returns the offset after a file's last intact batch, or its base offset. It usually reads only the file's end."""
+    base = _base_of(path)
     with closing(files.open(path)) as file:
-        for position in dict.fromkeys((max(file.size - SLICE_BYTES, 0), 0)):
-            ends = [header.next_offset async for _, header, _ in BatchScanner(file).batches(position, file.size)]
-            if ends:
-                return max(ends)
-    return _base_of(path)
+        scanner = BatchScanner(file)
+        end = base
+        chain_end = 0
+        async for position, header, _ in scanner.batches(max(file.size - SLICE_BYTES, 0), file.size):
+            # The read may have started within a batch, and found those in its values.
+            end = max(end if position == chain_end else base, header.next_offset)
+            chain_end = position + header.size
+        if chain_end < file.size:
+            end = max([header.next_offset async for _, header, _ in scanner.batches(0, file.size)], default=base)
+    return end
 
 
 async def batches_of(files: FileSystem, run: IntactRun) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
