@@ -24,7 +24,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final, cast
 
 from sprawl.base.wire.client import ClientError
@@ -244,7 +244,7 @@ class CoordinatorsOfGroups(Coordinated):
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if forwarder.any_node or self.always:
-            handler = _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
+            return _to_coordinators(handler, forwarder, CoordinatorKind.GROUP, "group_id")
         return in_slices(handler)
 
 
@@ -307,7 +307,7 @@ class CoordinatorsOfTransactions(Coordinated):
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         if forwarder.any_node:
-            handler = _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
+            return _to_coordinators(handler, forwarder, CoordinatorKind.TRANSACTION, "transactional_id")
         return in_slices(handler)
 
 
@@ -357,7 +357,9 @@ def _to_coordinator(
 
 
 def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str) -> Handler:
-    """Wraps a handler so that batched requests are split among their coordinators.
+    """Wraps a handler so that batched requests are served in slices, each split among its coordinators.
+
+    All slices share one deadline for retries, so that an offline coordinator delays the response only once.
 
     `field` is the field for the group ID or transactional ID, in each item and in older requests.
     """
@@ -365,7 +367,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
     def coordinator_of(item: Any) -> int:
         return forwarder.coordinator_of(kind, item if isinstance(item, str) else getattr(item, field))
 
-    async def spread(context: RequestContext, request: Any, groups: Items) -> Any:
+    async def spread(context: RequestContext, request: Any, groups: Items, deadline: float) -> Any:
         async def send(node: int, asked: Sequence[Any]) -> Sequence[Any]:
             share = copy.copy(request)
             setattr(share, groups.asked, list(asked))
@@ -387,12 +389,12 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
         items = list(groups.of(request))
         if isinstance(items[0], str):  # DeleteGroups answers a repeated name only once
             items = list(dict.fromkeys(items))
-        setattr(response, groups.answered, await split.ask(items, _TIMEOUT))
+        setattr(response, groups.answered, await split.ask(items, deadline - forwarder.clock.monotonic()))
         return response
 
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
 
-    def handle(context: RequestContext, request: Any) -> Any:
+    def route(deadline: float, context: RequestContext, request: Any) -> Any:
         if context.is_forwarded:
             return handler(context, request)
         groups = type(request).ITEMS[-1]
@@ -401,7 +403,10 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             return single(context, request)
         if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in requested):
             return handler(context, request)
-        return spread(context, request, groups)
+        return spread(context, request, groups, deadline)
+
+    def handle(context: RequestContext, request: Any) -> Any:
+        return in_slices(partial(route, forwarder.clock.monotonic() + _TIMEOUT))(context, request)
 
     return handle
 

@@ -19,11 +19,14 @@ from sprawl_protocol.messages import (
     FetchRequest,
     FetchTopic,
     FindCoordinatorRequest,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
 )
-from tests.scenarios.group_scene import Consumer
+from tests.scenarios.group_scene import OFFSETS, Consumer
 from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import ClientLinks, create
+from tools.simulate.cluster import services_of
 
 COUNT = 2000
 IN_ONE_STEP = {
@@ -145,6 +148,27 @@ def test_long_deletion_of_groups_has_few_appends_and_one_result_for_each_group(m
         ("unknown", ErrorCode.GROUP_ID_NOT_FOUND),
     ]
     assert len(appends) < 10
+
+
+@pytest.mark.long
+def test_long_list_waits_only_once_for_an_offline_coordinator():
+    groups = [OffsetFetchRequestGroup(group_id=f"group-{number}", topics=None) for number in range(COUNT)]
+
+    async def scenario(cluster):
+        await eventually(lambda: all(member.ready for member in cluster.members.values()), 60)
+        client = await connect(cluster)
+        await client.request(FindCoordinatorRequest(coordinator_keys=["group"]), 4)
+        image = services_of(cluster.members[1]).image
+        await eventually(lambda: OFFSETS in image().topics, 60)
+        await cluster.members[3].stop()
+        await eventually(lambda: sorted(part.leader for part in image().topics[OFFSETS].partitions) == [-1, 1, 2], 60)
+
+        return await client.request(OffsetFetchRequest(groups=groups), 8, timeout=7)
+
+    settings = {"offsets.topic.num.partitions": "3", "offsets.topic.replication.factor": "1"}
+    results = run_cluster(scenario, 3, settings).groups
+    assert [result.group_id for result in results] == [group.group_id for group in groups]
+    assert {result.error_code for result in results} == {ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 
 
 @pytest.mark.parametrize(

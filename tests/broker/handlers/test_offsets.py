@@ -8,6 +8,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.runtime.real.runtime import RealClock
 from sprawl.base.security.access import Operation
 from sprawl.broker.handlers.offsets import OffsetHandlers
 from sprawl.broker.handlers.served_by import CommittedOffsets
@@ -93,7 +94,7 @@ async def test_offset_fetch_is_retriable_while_the_coordinator_is_unknown(versio
         it.led.resign(0)
         told = handlers_of(it)
         coordinates: Any = SimpleNamespace(
-            node_id=1, any_node=False, coordinator_of=lambda *_: 1, isolation=Isolation()
+            node_id=1, any_node=False, coordinator_of=lambda *_: 1, isolation=Isolation(), clock=RealClock()
         )
         told.offset_fetch = CommittedOffsets().route(told.offset_fetch, coordinates)  # type: ignore[method-assign]
         assert await fetch(told, version) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, {})
