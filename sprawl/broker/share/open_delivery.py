@@ -8,7 +8,7 @@ single record. Such a delivery contains no records with a lower count.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -138,11 +138,16 @@ class FetchedRecords:
 
 
 def describe_fetched(
-    first: int, end: int, headers: Iterable[BatchHeader], aborted: Iterable[TransactionIndexEntry] = ()
+    first: int,
+    end: int,
+    headers: Iterable[BatchHeader],
+    aborted: Iterable[TransactionIndexEntry] = (),
+    sparse: Mapping[int, Sequence[tuple[int, int]]] | None = None,
 ) -> FetchedRecords:
     """Describes a read of the log up to `end`, omitting empty batches and the records of `aborted` transactions.
 
-    Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps.
+    Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps. `sparse` has the
+    offset ranges of the records in some batches, by base offset. Other batches count with all their offsets.
     """
     by_producer: dict[int, list[TransactionIndexEntry]] = {}
     for transaction in aborted:
@@ -157,10 +162,12 @@ def describe_fetched(
         is_aborted = header.is_transactional and not header.is_control and _is_aborted(header, by_producer)
         if is_aborted or not header.record_count:
             continue
-        if spans and spans[-1][1] == batch_start:
-            spans[-1] = (spans[-1][0], batch_end)
-        else:
-            spans.append((batch_start, batch_end))
+        located = sparse.get(header.base_offset) if sparse else None
+        for span in ((batch_start, batch_end),) if located is None else located:
+            if spans and spans[-1][1] == span[0]:
+                spans[-1] = (spans[-1][0], span[1])
+            else:
+                spans.append(span)
     if end > (ends[-1] if ends else first):
         ends.append(end)  # the log has nothing more up to there
     return FetchedRecords(first, spans, ends)

@@ -18,6 +18,7 @@ from sprawl.broker.partitions.partition import READ_COMMITTED
 from sprawl.broker.share.led_share_partition import LedSharePartition
 from sprawl.broker.share.open_delivery import AcquiredRange, describe_fetched
 from sprawl.records.reading.batches import StoredBatches
+from sprawl.records.reading.left_out import LeftOut
 from sprawl_protocol.batches import BatchHeader
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import headers
@@ -100,7 +101,11 @@ async def deliver(
             read = await partition.read(offset, room, until, not delivered.size, read_committed)
             await share.loaded()  # the leadership may have changed meanwhile
         batches = [(buffer, position, header) for buffer in read.buffers for position, header in headers(buffer)]
-        fetched = describe_fetched(offset, read.next_offset, [header for _, _, header in batches], read.aborted)
+        located = None
+        if sparse := [batch for batch in batches if 0 < 2 * batch[2].record_count <= batch[2].last_offset_delta]:
+            located = await in_thread(partial(_locate_records, sparse, offset))
+            await share.loaded()
+        fetched = describe_fetched(offset, read.next_offset, [batch[2] for batch in batches], read.aborted, located)
         decompressed = 0
         if limits.is_decompressed and any(header.codec_number for _, _, header in batches):
             stored = StoredBatches(b"".join(read.buffers), offset)
@@ -135,6 +140,20 @@ async def deliver(
         if share.next_offset() != read.next_offset or any(run.deliveries > 1 for run in acquired):
             break
     return delivered
+
+
+def _locate_records(sparse: Sequence[tuple[Buffer, int, BatchHeader]], first: int) -> dict[int, list[tuple[int, int]]]:
+    """Returns each record's offset range from `first` on, by the base offset of its batch.
+
+    Most offsets of a *sparse* batch have no record. After an import, these can be 2^31, too many to lock.
+    """
+    return {
+        header.base_offset: [
+            (record.offset, record.next_offset if isinstance(record, LeftOut) else record.offset + 1)
+            for record in StoredBatches(memoryview(buffer)[position : position + header.size], first).records()
+        ]
+        for buffer, position, header in sparse
+    }
 
 
 def _batches_between(batches: Sequence[tuple[Buffer, int, BatchHeader]], first: int, end: int) -> Iterator[Buffer]:

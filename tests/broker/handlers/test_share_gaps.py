@@ -1,4 +1,4 @@
-"""Share groups read a log in which empty batches fill wide gaps."""
+"""Share groups read a log with wide gaps, which empty or sparse batches span."""
 
 from __future__ import annotations
 
@@ -7,10 +7,15 @@ from pathlib import Path
 import pytest
 
 from sprawl.broker.partitions.fetcher import fill_gap
+from sprawl.broker.partitions.partition import Partition
+from sprawl_protocol.batches import HEADER_SIZE, headers, read_header, with_records, without_producer
+from sprawl_protocol.keyed_records import keyed_records
+from sprawl_protocol.records import Record, build_batch
 from tests.broker.handlers.key_order import ordered, produce
 from tests.broker.handlers.sharing import ACCEPT, LONG_MS, Member, shared
 
 FAR = 5_000_000_000
+WIDE = 2**31 - 1
 
 
 @pytest.mark.parametrize("acquire_mode", [0, 1], ids=["whole batches", "record limit"])
@@ -36,3 +41,26 @@ async def test_queue_stores_acknowledgements_on_both_sides_of_a_wide_gap(tmp_pat
         assert await member.fetch((FAR, FAR, ACCEPT)) == []
         node.partitions.stop()
         assert await member.fetch((0, 0, ACCEPT)) == []
+
+
+async def import_sparse_batch(led: Partition) -> None:
+    """Appends a batch that spans `WIDE` offsets, and has records only at 1, 2 and 7."""
+    whole = build_batch([Record(0, 1_000, b"%d" % number, b"value") for number in range(8)])
+    content = bytes(whole[HEADER_SIZE:])
+    [located] = keyed_records(content, 8)
+    kept = [content[located.begins[index] : located.begins[index + 1]] for index in (1, 2, 7)]
+    compacted = memoryview(with_records(whole, read_header(whole), kept, len(kept)))
+    widened = memoryview(without_producer(read_header(compacted), WIDE - 1, compacted[HEADER_SIZE:]))
+    await led.append_imported(widened, headers(widened)).wait()
+
+
+@pytest.mark.parametrize("group", [shared, ordered], ids=["plain", "queue"])
+@pytest.mark.parametrize("acquire_mode", [0, 1], ids=["whole batches", "record limit"])
+async def test_member_acquires_only_the_records_of_a_sparse_batch(tmp_path: Path, group, acquire_mode: int) -> None:
+    async with group(tmp_path) as node:
+        await import_sparse_batch(node.led)
+        member = Member(node)
+        assert await member.fetch(share_acquire_mode=acquire_mode) == [(1, 2, 1), (7, 7, 1)]
+        await produce(node.led, "last")
+        accepted = (1, 2, ACCEPT), (7, 7, ACCEPT)
+        assert await member.fetch(*accepted, share_acquire_mode=acquire_mode, max_wait_ms=LONG_MS) == [(WIDE, WIDE, 1)]
