@@ -366,7 +366,10 @@ class ReplicaFetcher:
                 copy,
             )
 
+        # Only committed tombstones expire, so an in-sync follower has seen them all. A later recorded expiry is left
+        # over from before an unclean election.
         misses_expiry = partition.log.log_start_offset < target < partition.log.bounds.current.expired_until
+        misses_expiry = misses_expiry and (is_committed or not partition.replica.in_isr)
         loses_state = misses_expiry or await _truncation_loses_state(partition, target)
         if partition.leader_epoch != leader_epoch:
             return  # the next leader may have the records

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -330,3 +331,17 @@ async def test_failed_fetcher_is_replaced_with_all_its_partitions(tmp_path):
         fetchers.update(found)
         assert await asyncio.wait_for(leader.asked, 30) == 0
         await fetchers.stop()
+
+
+@pytest.mark.parametrize(("isr", "kept"), [((1, 2), [0, 1]), ((2,), [])], ids=["in sync", "out of sync"])
+async def test_truncation_below_an_expired_tombstone_empties_no_in_sync_follower(tmp_path: Path, isr, kept) -> None:
+    """An unclean election leaves the recorded expiry past the end of the log, where new records reuse its offsets."""
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        await found.log.bounds.record_expiry(1_000)
+        for _ in range(3):
+            send(found)
+        await found.log.make_stable()
+        found.follow(image(4, (1, 2), isr, leader=2))
+        found.replica.adopt_leader_offsets(2, 0)
+        await ReplicaFetcher._truncate(Mock(_refetch=partial(ReplicaFetcher._refetch, Mock(_leader=2))), found, 3, 2)
+        assert await offsets(found.log) == kept
