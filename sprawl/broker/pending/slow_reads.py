@@ -20,7 +20,7 @@ from sprawl.broker.partitions.fetch_sessions import SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.storage.files.transactions import TransactionIndexEntry
-from sprawl.storage.log.reading import LogRead, LogRegion
+from sprawl.storage.log.reading import LogRead, LogRegion, has_filler
 from sprawl_protocol.batches import HEADER_SIZE, between_fillers
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.primitives import Buffer
@@ -56,10 +56,6 @@ class GatheredRecords:
 
 def aborted_of(entries: Iterable[TransactionIndexEntry]) -> list[AbortedTransaction]:
     return [AbortedTransaction(producer_id=entry.producer_id, first_offset=entry.first_offset) for entry in entries]
-
-
-def _has_filler(read: LogRead) -> bool:
-    return sum([len(run) for buffer in read.buffers for run in between_fillers(buffer)]) < read.size
 
 
 class SlowReads:
@@ -237,7 +233,7 @@ class SlowReads:
         self.has_timed_out = self.has_timed_out or (is_remote and loaded.next_offset <= offset)
         read: LogRead | LogRegion = loaded
         needs_region = loaded.size >= LARGE_READ_BYTES and memory.is_low and self._supports_file_regions()
-        if needs_region and not (self._must_filter(partition, offset, loaded) and _has_filler(loaded)):
+        if needs_region and not (self._must_filter(partition, offset, loaded) and has_filler(loaded)):
             read = await partition.unified_log.as_file_region(loaded)
         if yields:
             await self._scheduler.acquire()

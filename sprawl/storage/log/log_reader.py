@@ -22,7 +22,7 @@ from sprawl.storage.log.damage import LogDamage
 from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError, read_segment
+from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError, has_filler, read_segment
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 
@@ -126,7 +126,8 @@ class LogReader:
         """Returns recently written batches as a file region, or None if `read_now` must read them.
 
         From an offset between two region boundaries, it returns the batches up to the next boundary. With `verify`, it
-        also reads and verifies all other batches. It has the limits and errors of `read_now`.
+        also reads and verifies all other batches, unless one is empty. It has the limits and errors of
+        `read_now`.
         """
         self._check_offset(offset)
         if self._log.damaged is not None:
@@ -157,7 +158,7 @@ class LogReader:
             raise self._damage.observe(error) from None
         except OSError as error:
             raise self._read_error(error) from None
-        return None if found is None else self._files.as_file_region(found)
+        return None if found is None or has_filler(found) else self._files.as_file_region(found)
 
     def as_file_region(self, read: LogRead) -> LogRegion | None:
         """Converts batches that were just read to a file region, which takes no memory, if possible."""

@@ -24,7 +24,7 @@ from sprawl.storage.files.segment import DamagedError, Segment, TornError, Unrea
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.recent_places import RecentPositions
-from sprawl_protocol.batches import in_a_row
+from sprawl_protocol.batches import between_fillers, in_a_row
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 
 log_ = logging.getLogger(__name__)
@@ -66,6 +66,10 @@ class LogRegion:
 
 class ReadInvalidatedError(Exception):
     """Segments were removed or truncated during a read, so the result may be stale and the read must be retried."""
+
+
+def has_filler(read: LogRead) -> bool:
+    return sum([len(run) for buffer in read.buffers for run in between_fillers(buffer)]) < read.size
 
 
 async def read_segment(segment: Segment, position: int, size: int) -> Buffer:

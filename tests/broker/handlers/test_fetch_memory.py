@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real.file_parts import RealFilePart
 from sprawl.base.wire.memory import ResponseMemory
+from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tests.broker.handlers.fetching import Consumer
@@ -80,3 +81,20 @@ async def test_without_sendfile_only_large_batches_wait_for_memory(tmp_path: Pat
         (size,) = await asyncio.wait_for(waiting, 10)
         assert size > LARGE
         assert memory.taken == 0
+
+
+async def test_consumer_gets_no_empty_batch_from_a_file_while_memory_is_low(tmp_path: Path) -> None:
+    async with partition(tmp_path) as led:
+        await write(led, LARGE)
+        fill_gap(led, 5)
+        await write(led, LARGE)
+    async with partition(tmp_path) as led:
+        await write(led, 1)
+        memory = ResponseMemory(100 * LARGE)
+        memory.take(80 * LARGE)
+        consumer = Consumer(led, memory=memory)
+        consumer.supports_file_regions = True
+        await consumer.fetch(min_bytes=1)
+        (records,) = consumer.records
+        batches = headers(records.read() if isinstance(records, RealFilePart) else records)
+        assert {header.record_count for _, header in batches} == {1}
