@@ -34,7 +34,13 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import Compactor, Rules
 from sprawl.storage.cleanup.faults import confined_to, record_fault
 from sprawl.storage.cleanup.key_map import KeyMap
-from sprawl.storage.cleanup.log_retention import aging_since, expire_together, must_stay_apart, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import (
+    aging_since,
+    expire_together,
+    expires_by_age,
+    must_stay_apart,
+    tombstones_kept_from,
+)
 from sprawl.storage.cleanup.snapshots import SNAPSHOT_TOPICS, find_replay_range
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
@@ -376,11 +382,12 @@ class Cleaner:
         try:
             await log.replacement.reindex_swapped(log.config.index_interval_bytes)
             keys, until = await self._build_key_map(work)
+            emptied = await self._emptied_segments(log, until)
             if work.is_outdated:
                 return False
             rules = self._rules(work, keys, until)
 
-            runs = self._group_segments(log, until)
+            runs = self._group_segments(log, until, emptied)
             if work.precedes_snapshot and not await self._sync_snapshot(log, until):
                 return False
 
@@ -450,7 +457,19 @@ class Cleaner:
                     return keys, keys.full_at
         return keys, work.until
 
-    def _group_segments(self, log: Log, until: int) -> list[list[Segment]]:
+    async def _emptied_segments(self, log: Log, until: int) -> set[int]:
+        """Returns the base offsets of the closed segments that have neither timestamps nor records."""
+        emptied: set[int] = set()
+        for segment in log.segments.all[:-1]:
+            if segment.base_offset < until and segment.max_timestamp <= 0:
+                async for _, header in batches(log, segment, self._throttler):
+                    if header.record_count:
+                        break
+                else:
+                    emptied.add(segment.base_offset)
+        return emptied
+
+    def _group_segments(self, log: Log, until: int, emptied: Set[int]) -> list[list[Segment]]:
         """Groups the segments into runs, each of which is merged into one segment."""
         runs: list[list[Segment]] = []
         size = 0
@@ -459,11 +478,11 @@ class Cleaner:
             if segment.base_offset >= until or segment is log.segments.active:
                 break
             fits = runs and size + segment.size <= log.config.max_segment_bytes
-            fits = fits and _may_merge(log.config, newest, segment, self._clock.wall_ms())
+            fits = fits and _may_merge(log.config, newest, segment, emptied, self._clock.wall_ms())
             if fits and segment.next_offset - runs[-1][0].base_offset <= MAX_OFFSET_DELTA:
                 runs[-1].append(segment)
                 size += segment.size
-                newest = segment if segment.max_timestamp > 0 else newest
+                newest = newest if segment.base_offset in emptied else segment
             else:
                 runs.append([segment])
                 size = segment.size
@@ -551,12 +570,13 @@ class Cleaner:
             await self._throttler.throttle(size)
 
 
-def _may_merge(config: TopicConfig, first: Segment, second: Segment, now_ms: int) -> bool:
-    """A segment without timestamps, such as one whose records are all removed, takes the age of any with timestamps."""
+def _may_merge(config: TopicConfig, first: Segment, second: Segment, emptied: Set[int], now_ms: int) -> bool:
+    """An emptied segment takes the age of any with timestamps. Records without timestamps must keep their own age."""
     if must_stay_apart(config, max(first.max_timestamp, second.max_timestamp), now_ms):
         return False
-    only_one_has_timestamps = (first.max_timestamp > 0) != (second.max_timestamp > 0)
-    return only_one_has_timestamps or expire_together(config, first.newest_ms, second.newest_ms)
+    if expires_by_age(config) and (first.max_timestamp > 0) != (second.max_timestamp > 0):
+        return first.base_offset in emptied or second.base_offset in emptied
+    return expire_together(config, first.newest_ms, second.newest_ms)
 
 
 def _aborted_in(log: Log, run: Sequence[Segment]) -> AbortedBatches:

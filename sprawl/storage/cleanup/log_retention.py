@@ -38,9 +38,13 @@ def aging_since(newest_ms: int, written_ms: int, now_ms: int) -> int:
     return written_ms if newest_ms - now_ms > _MAX_AHEAD_MS else newest_ms
 
 
+def expires_by_age(config: TopicConfig) -> bool:
+    return config.deletes and config.retention_ms >= 0
+
+
 def must_stay_apart(config: TopicConfig, newest_ms: int, now_ms: int) -> bool:
     """Returns True if retention counts from the time when a segment was written, which every merge would renew."""
-    return config.deletes and config.retention_ms >= 0 and newest_ms - now_ms > _MAX_AHEAD_MS
+    return expires_by_age(config) and newest_ms - now_ms > _MAX_AHEAD_MS
 
 
 def expire_together(config: TopicConfig, newest_ms: int, other_newest_ms: int) -> bool:

@@ -35,7 +35,13 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.cleaner import CleanerSettings, add_to_key_map, compacted, is_uncleanable, retry_seconds
 from sprawl.storage.cleanup.compaction import Compactor, Rules
 from sprawl.storage.cleanup.key_map import KeyMap
-from sprawl.storage.cleanup.log_retention import aging_since, expire_together, must_stay_apart, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import (
+    aging_since,
+    expire_together,
+    expires_by_age,
+    must_stay_apart,
+    tombstones_kept_from,
+)
 from sprawl.storage.cleanup.walking import IoThrottler
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.large_batches import cost_of
@@ -378,12 +384,19 @@ def mergeable_entries(catalog: Catalog, first: Entry, until: int, config: TopicC
         following_ms = following.segment.max_timestamp
         if must_stay_apart(config, max(newest_ms, following_ms), now_ms):
             break
+        if expires_by_age(config) and (_ages_from_upload(first) or _ages_from_upload(following)):
+            break
         if following_ms > 0:
             if newest_ms > 0 and not expire_together(config, newest_ms, following_ms):
                 break
             newest_ms = following_ms
         run.append(following)
     return run
+
+
+def _ages_from_upload(entry: Entry) -> bool:
+    """Returns True if a segment may have records, but has no timestamps. Every merge would renew its age."""
+    return entry.segment.max_timestamp <= 0 and entry.segment.size > HEADER_SIZE
 
 
 def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, table_end_offset: int | None) -> int | None:

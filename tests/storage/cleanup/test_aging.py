@@ -256,3 +256,30 @@ async def test_merges_do_not_renew_a_segment_with_a_future_timestamp(disk: Disk)
             assert await compact(log)
         await manager.retention.apply(log, now_ms)
         assert await keys_of(log) == {b"busy"}, "never expires"
+
+
+@pytest.mark.parametrize("others_have_timestamps", [False, True])
+async def test_merges_do_not_renew_a_segment_without_timestamps(disk: Disk, others_have_timestamps: bool) -> None:
+    settings = config(cleanup_policy="compact,delete", retention_ms=str(7 * DAY_MS), min_cleanable_dirty_ratio="0")
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, settings)
+        now_ms = log._clock.wall_ms()
+        for key, days in ((b"old", 8), (b"busy", 2), (b"busy", 1), (b"busy", 0)):
+            written_ms = now_ms - days * DAY_MS
+            await write_segment(log, key, written_ms if key == b"busy" and others_have_timestamps else -1)
+            log.segments[-2].modified_ms = written_ms
+            assert await compact(log)
+        await manager.retention.apply(log, now_ms)
+        assert await keys_of(log) == {b"busy"}, "never expires"
+
+
+async def test_segment_without_timestamps_does_not_expire_with_an_older_one(disk: Disk) -> None:
+    settings = config(cleanup_policy="compact,delete", retention_ms=str(7 * DAY_MS), min_cleanable_dirty_ratio="0")
+    async with disk.manager() as manager:
+        log = await manager.open(TOPIC_ID, "orders", 0, settings)
+        now_ms = log._clock.wall_ms()
+        await write_segment(log, b"old", now_ms - 6 * DAY_MS)
+        await write_segment(log, b"new", -1)
+        assert await compact(log)
+        await manager.retention.apply(log, now_ms + 2 * DAY_MS)
+        assert await keys_of(log) == {b"new"}, "too early"

@@ -267,3 +267,22 @@ def test_merges_do_not_renew_a_tiered_segment_with_a_future_timestamp() -> None:
         assert world.leader.log.log_start_offset > 1, "never expires"
 
     run_tiered_cluster(1, story, settings=SETTINGS)
+
+
+def test_merges_do_not_renew_a_tiered_segment_without_timestamps() -> None:
+    async def story(world: TieredWorld) -> None:
+        configs = {"cleanup.policy": "compact,delete", "retention.ms": "20000", "max.compaction.lag.ms": "1000"}
+        await world.start(configs=CONFIGS | configs)
+
+        async def append(key: bytes) -> None:
+            assert world.leader is not None
+            batch = memoryview(build_batch([Record(0, -1, key, b"value")]))
+            await world.leader.append(batch, headers(batch)[0][1], all_replicas=True).wait()
+
+        for key in (b"old", *[b"busy"] * 20):
+            await world.cluster.members[1].machine.run(append(key))
+            await asyncio.sleep(3)
+        assert world.catalog().compacted_until > 10
+        assert world.leader.log.log_start_offset > 0, "never expires"
+
+    run_tiered_cluster(1, story, settings=SETTINGS)
