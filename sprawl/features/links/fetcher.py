@@ -50,7 +50,7 @@ from sprawl.features.links.mirror_steps import (
 from sprawl.features.links.old_formats import converted, has_old_format
 from sprawl.features.links.rate import LinkRate
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.staleness import LOST_SUCCESSORS, why_stale
+from sprawl.features.links.staleness import LOST_SUCCESSORS, MirrorProgress, why_stale
 from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.messages import (
@@ -116,10 +116,12 @@ class MirrorPartition:
     """Reason why the latest records could not be appended."""
     arrivals: Arrivals = field(default_factory=Arrivals)
     """Records that arrived at the source while this broker was mirroring it."""
-    current_ms: int = 0
-    """The last time at which this broker saw the mirror caught up; 0 if it never did."""
+    progress: MirrorProgress = field(init=False)
     behind_since: float | None = None
     """Time since which the mirror has been lagging, as of the last check."""
+
+    def __post_init__(self) -> None:
+        self.progress = MirrorProgress(self.partition.log)
 
     @property
     def last_fetched_epoch(self) -> int:
@@ -288,7 +290,7 @@ class MirrorFetcher:
                 else:
                     records = _with_local_epochs(records, mirror.shift)
                     mirror.last_epoch = None
-                    if reason := await why_stale(partition, records, mirror.current_ms, self._clock.wall_ms()):
+                    if reason := await why_stale(partition, records, mirror.progress, self._clock.wall_ms()):
                         await self._events.stale(partition, reason)
                     await begin_with_batch(partition, records)
                     if mirror.skip_to > partition.log.log_end_offset:
@@ -296,8 +298,7 @@ class MirrorFetcher:
                     await append_fetched(partition, records, fills_gaps=True)
                 mirror.source_end = max(data.high_watermark, -1)
                 mirror.arrivals.record_end(mirror.source_end, self._clock.monotonic())
-                if partition.log.log_end_offset >= mirror.source_end:
-                    mirror.current_ms = self._clock.wall_ms()
+                mirror.progress.observe(partition.log.log_end_offset, mirror.source_end, self._clock.wall_ms())
                 mirror.problem = ""
                 self._pending_log_starts[key] = data.log_start_offset
             case RecordEpoch(epoch):

@@ -50,9 +50,16 @@ class Pair:
         return await eventually("a record", lambda: send(links, 0, self.runtime.clock.wall_ms(), count))
 
     async def put(
-        self, links: ClientLinks, value: bytes | None, topic: str = TOPIC, *, key: bytes = b"key", **producer: int
+        self,
+        links: ClientLinks,
+        value: bytes | None,
+        topic: str = TOPIC,
+        *,
+        key: bytes = b"key",
+        ahead_ms: int = 0,
+        **producer: int,
     ) -> None:
-        batch = build_batch([Record(0, self.runtime.clock.wall_ms(), key, value)], **producer)
+        batch = build_batch([Record(0, self.runtime.clock.wall_ms() + ahead_ms, key, value)], **producer)
         data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=bytes(batch))])
         answer: Any = await (await links.any()).request(ProduceRequest(acks=-1, timeout_ms=999, topic_data=[data]), 12)
         assert not answer.responses[0].partition_responses[0].error_code

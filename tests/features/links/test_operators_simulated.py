@@ -60,11 +60,11 @@ def test_topics_that_do_not_fit_are_not_copied() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("away", "stale"), [(20, False), (100, True)])
-def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: int, stale: bool) -> None:
+@pytest.mark.parametrize(("away", "ahead", "stale"), [(20, 0, False), (100, 0, True), (100, 90, True)])
+def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: int, ahead: int, stale: bool) -> None:
     async def story(pair: Pair) -> None:
         await eventually("a leader", lambda: log_bounds(pair.at_source, TOPIC, 0))
-        await pair.put(pair.at_source, b"first")
+        await pair.put(pair.at_source, b"first", ahead_ms=ahead * 1000)
         await pair.follow()
         await pair.until((0, 1))
         await pair.ask("alter", settings={"paused": "true"})
