@@ -175,7 +175,7 @@ async def _next_record(partition: Partition, offset: int) -> NextRecord:
     for _, header in headers(b"".join(read.buffers)):
         if header.is_control:
             markers_until = header.next_offset if header.base_offset <= markers_until else markers_until
-        elif not any(
+        elif header.record_count and not any(
             aborted.producer_id == header.producer_id
             and aborted.first_offset <= header.base_offset < aborted.last_offset
             for aborted in read.aborted

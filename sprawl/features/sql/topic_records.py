@@ -20,9 +20,11 @@ from sprawl.base.client.topic_client import Leader
 from sprawl.base.wire.client import ClientError
 from sprawl.features.tables.iceberg.table_metadata import Position, Positions
 from sprawl.features.tables.writer.topic_reader import Fetched, FindInFile, GroupRequests, LostRecords, TopicReader
+from sprawl.records.reading.gaps import is_gap, skip_gap_before
 from sprawl.records.reading.quota import ReadQuota
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
+from sprawl_protocol.primitives import Buffer
 
 TakeBatches = Callable[[Fetched, int], Awaitable[int]]
 """Takes the records before an offset. Returns the next offset."""
@@ -234,10 +236,16 @@ class TopicRecords:
     async def _read(self, group: _Group, ends: Mapping[int, int], take: TakeBatches) -> None:
         partitions = [partition for partition in group.partitions if partition in self._read_from]
         positions = {partition: Position(self._read_from[partition], -1) for partition in partitions}
+        begins = {partition: at.offset for partition, at in positions.items()}
+        in_gaps: set[int] = set()  # includes reads from files, whose batches are unknown here
         while positions := {partition: at for partition, at in positions.items() if at.offset < ends[partition]}:
-            fetched = await self._fetch(group, positions)
+            fetched = await self._fetch(group, partial(group.fetch, positions))
             for records in fetched or ():
                 offset = records.start  # retention has deleted the records before it
+                if offset == begins[records.partition] and (
+                    records.file is not None or is_gap(records.batches, offset, ends[records.partition])
+                ):
+                    in_gaps.add(records.partition)
                 if records.file is not None or records.batches:
                     offset = await take(records, ends[records.partition])
                     if offset <= records.start:
@@ -245,11 +253,22 @@ class TopicRecords:
                 positions[records.partition] = Position(offset, -1)
             if fetched is None:
                 return
+        for partition in sorted(in_gaps):
+            begin = await skip_gap_before(
+                begins[partition], self._starts[partition], partial(self._first_batch, group, partition)
+            )
+            if partition in self._read_from:  # otherwise its leader has stopped responding
+                self._read_from[partition] = begin
 
-    async def _fetch(self, group: _Group, positions: Positions) -> list[Fetched] | None:
+    async def _first_batch(self, group: _Group, partition: int, offset: int) -> Buffer:
+        """Raises `QuotaUsedUp`."""
+        fetched = await self._fetch(group, partial(group.reader.first_batch, partition, offset))
+        return fetched[0].batches if fetched else b""
+
+    async def _fetch(self, group: _Group, fetch: Callable[[], Awaitable[list[Fetched]]]) -> list[Fetched] | None:
         """Fetches records, and charges them to the quota. Raises `QuotaUsedUp`."""
         async with nullcontext() if self._quota is None else self._quota.turn():
-            fetched = await self._request_or_mark_missing(group, partial(group.fetch, positions))
+            fetched = await self._request_or_mark_missing(group, fetch)
             if self._quota is not None:
                 self._quota.charge_fetch(sum(len(records.batches) for records in fetched or ()))
         return fetched

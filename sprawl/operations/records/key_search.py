@@ -25,6 +25,7 @@ from sprawl.operations.offsets import EARLIEST, LATEST, Partition, known_offsets
 from sprawl.operations.records.record_reading import search_cursor
 from sprawl.records.reading.batches import StoredBatches
 from sprawl.records.reading.budget import ReadBudget, detached, size_of
+from sprawl.records.reading.gaps import skip_gap_before
 from sprawl.records.reading.key_order import KeyRank
 from sprawl.records.reading.left_out import LeftOut
 from sprawl.records.reading.quota import QuotaUsedUp
@@ -33,6 +34,7 @@ from sprawl.records.reading.wanted_key import WantedKey
 from sprawl.records.schemas.framing import RecordPart
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.keys import usual_partitions
+from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
 _FIRST_OFFSETS: Final = 1000
@@ -168,8 +170,10 @@ class KeySearch:
                 if self._cluster.now_ms() > self._deadline_ms:
                     self._result.unfinished.append(partition)
                     return
-                begin = max(start, end - step)
                 try:
+                    if step == _MAX_OFFSETS:
+                        end = await skip_gap_before(end, start, partial(self._first_batch, part, leader))
+                    begin = max(start, end - step)
                     self._add(partition, await self._read(part, leader, begin, end))
                 except NoAnswerError:
                     self._result.unavailable.append(partition)
@@ -182,6 +186,12 @@ class KeySearch:
                 step = min(2 * step, _MAX_OFFSETS)
         self._result.searched.append(partition)
         self._result.ends[partition] = first_end
+
+    async def _first_batch(self, part: Partition, leader: int, offset: int) -> Buffer:
+        """Raises `NoAnswerError`, `ClusterRefusedError`, `QuotaUsedUp`."""
+        cursor = search_cursor(self._cluster, {part: leader}, self._reader.quota)
+        _, data = await cursor.read_partition(part, offset, wait_ms=_WAIT_MS, partition_bytes=1)
+        return data.records or b""
 
     async def _first_needed(self, part: Partition, leader: int, start: int, end: int) -> int:
         """Returns the offset before which no record can be newer than the newest one so far."""

@@ -390,7 +390,8 @@ class RecordSearch:
             if following == wanted:
                 searched.stalled = True
                 return 0
-            size, begin = len(data.records or b""), headers(data.records or b"")[0][1].base_offset
+            batches = [header for _, header in headers(data.records or b"")]
+            begin = min(batches[0].base_offset, wanted)  # the first batch may follow a gap
             if following >= high:
                 break
             searched.span = following - wanted  # large records: their newest ones fit into a shorter read
@@ -400,7 +401,9 @@ class RecordSearch:
             searched.high = found.begin
             searched.reached = searched.reached if found.first_time is None else found.first_time
             room = self._reader.max_bytes(_MAX_READ)
-            searched.span = min(4 * searched.span, _FITS * room * (following - begin) / size)
+            size = sum(header.size for header in batches if header.base_offset < high)
+            read_until = max([high, *(header.next_offset for header in batches if header.base_offset < high)])
+            searched.span = min(4 * searched.span, _FITS * room * (read_until - begin) / max(size, 1))
             forget_late_matches(self.partitions, self._order)
         return found.scanned
 

@@ -159,6 +159,11 @@ class TopicReader:
                 found.append(Fetched(partition, start, aborted, data.records or b""))
         return found
 
+    async def first_batch(self, partition: int, offset: int) -> list[Fetched]:
+        """Returns the leader's first batch from an offset on, if it has one ready. Raises `ClientError`, `ApiError`."""
+        reads = await self._cursor.read({(self.topic, partition): offset}, partition_bytes=1)
+        return [Fetched(partition, start, [], data.records or b"") for start, data in reads.values()]
+
     def _in_files(self, positions: Positions) -> tuple[list[Fetched], list[int]]:
         """Finds records in local segment files. Returns them, and the partitions that must be fetched from leaders.
 
