@@ -423,7 +423,7 @@ class LedSharePartition:
     # Writes
 
     def store_start(self) -> None:
-        """Stores a start offset that has passed transaction markers, so that they do not count as the group's lag."""
+        """Stores a start offset that has passed markers or gaps, so that they do not count as the group's lag."""
         self._store_in_background(StateWrite())
 
     def _store_in_background(self, write: StateWrite | None) -> None:

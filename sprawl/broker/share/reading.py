@@ -129,6 +129,8 @@ async def deliver(
         if not acquired:
             if share.next_offset() == offset:
                 break
+            if read.next_offset >= until and not delivered.records:
+                share.store_start()  # no acknowledgement will follow
             continue  # these offsets have no records for members
         delivered.acquired += acquired
         delivered.decompressed += decompressed

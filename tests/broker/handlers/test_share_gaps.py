@@ -8,11 +8,13 @@ import pytest
 
 from sprawl.broker.partitions.fetcher import fill_gap
 from sprawl.broker.partitions.partition import Partition
-from sprawl_protocol.batches import HEADER_SIZE, headers, read_header, with_records, without_producer
+from sprawl_protocol.batches import HEADER_SIZE, empty_batches, headers, read_header, with_records, without_producer
 from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.records import Record, build_batch
 from tests.broker.handlers.key_order import ordered, produce
 from tests.broker.handlers.sharing import ACCEPT, LONG_MS, Member, shared
+from tests.broker.share.states import TOPIC
+from tools.harness.waiting import eventually
 
 FAR = 5_000_000_000
 WIDE = 2**31 - 1
@@ -64,3 +66,16 @@ async def test_member_acquires_only_the_records_of_a_sparse_batch(tmp_path: Path
         await produce(node.led, "last")
         accepted = (1, 2, ACCEPT), (7, 7, ACCEPT)
         assert await member.fetch(*accepted, share_acquire_mode=acquire_mode, max_wait_ms=LONG_MS) == [(WIDE, WIDE, 1)]
+
+
+@pytest.mark.parametrize("group", [shared, ordered], ids=["plain", "queue"])
+async def test_gap_at_the_end_of_the_log_leaves_no_lag(tmp_path: Path, group) -> None:
+    async with group(tmp_path) as node:
+        for gap in empty_batches(0, FAR, 0):
+            await node.led.append_imported(memoryview(gap), headers(gap)).wait()
+        assert await Member(node).fetch(max_wait_ms=50) == []
+
+        async def is_stored() -> bool:
+            return (await node.states.client.summaries("g", [(TOPIC, 0)]))[TOPIC, 0].start_offset == FAR
+
+        await eventually(is_stored, 30)
