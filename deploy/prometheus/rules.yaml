@@ -409,6 +409,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Records of {{ $labels.topic }} have waited {{ $value }} s to be written to its table. See the log of {{ $labels.instance }}."
+      - alert: SprawlTableStopped
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlTableStopped"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlTableRowsDoubtful
         expr: >-
           sprawl_table_doubtful_rows > 0

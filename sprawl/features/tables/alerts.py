@@ -35,13 +35,8 @@ def table_late(feature: TablesFeature) -> Conditions:
     sprawl-admin group describe sprawl-table-orders  # the table's lag
     ```
 
-    - **If the broker lacks CPU time**, write the table on another host. Set `sprawl.table.mode=off` on the topic, and
-      run `sprawl-admin table run orders --to s3://bucket/prefix` there.
-    - **If the table was written with other settings**, restore them, or
-      [rebuild the table](how-to/tables.md#rebuild-a-table).
-    - **After an unclean election, a recovery or a restore**, the table may contain rows whose records the topic has
-      lost. If so, the broker stops writing to the table. To delete those rows and resume writing, run
-      `sprawl-admin topic accept-loss` for the topic.
+    If the broker lacks CPU time, write the table on another host. Set `sprawl.table.mode=off` on the topic, and run
+    `sprawl-admin table run orders --to s3://bucket/prefix` there.
     """
     tables = feature.service
     for topic, (seconds, target) in () if tables is None else tables.lags().items():
@@ -50,6 +45,19 @@ def table_late(feature: TablesFeature) -> Conditions:
             yield ActiveCondition(
                 Subject.topic(topic), seconds, cause, f"find the reason in the log of broker {feature.node_id}"
             )
+
+
+@AlertKind("SprawlTableStopped", Level.WARNING, headline="Table of topic {name} is no longer updated")
+def table_stopped(feature: TablesFeature) -> Conditions:
+    """A [table](how-to/tables.md) cannot continue by itself. Retention and compaction wait for it, so the topic grows.
+
+    - **After an unclean election, a recovery or a restore**, the table may contain rows whose records the topic has
+      lost. To delete those rows and resume writing, run `sprawl-admin topic accept-loss` for the topic.
+    - **If the table was written with other settings**, restore them, or
+      [rebuild the table](how-to/tables.md#rebuild-a-table).
+    """
+    for topic, stop in () if feature.service is None else feature.service.stopped.items():
+        yield ActiveCondition(Subject.topic(topic), 1, stop.cause, stop.step, stop.command)
 
 
 @AlertKind(

@@ -11,7 +11,7 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Self
 from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
@@ -19,6 +19,7 @@ from sprawl.base.config.formats import ValueFormat
 from sprawl.base.config.tables import TABLE_MODE
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.durations import duration_text
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
@@ -55,10 +56,26 @@ _BYTES_PER_READ: Final = 512 * 1024
 batch has one small record. Smaller reads cost more time in total."""
 _RETRY_SECONDS: Final = 600.0
 """Seconds before retrying a table that cannot continue by itself."""
-_LOST_RECORDS_ADVICE: Final = (
-    ". The table is no longer updated, because it contains rows for the lost records. To delete the rows and "
-    "continue, run `sprawl-admin topic accept-loss` for the topic"
-)
+_RETRY_STEP: Final = f"remove the cause; the broker retries every {duration_text(_RETRY_SECONDS)}"
+
+
+@dataclass(frozen=True, slots=True)
+class TableStop:
+    """The reason why a table cannot continue by itself, and the fix."""
+
+    cause: str
+    step: str
+    command: str | None = None
+
+    @classmethod
+    def of(cls, topic: str, problem: LostRecords | LayoutConflict | StoreError) -> Self:
+        if isinstance(problem, LostRecords):
+            step = "to delete the rows of the lost records and continue, accept the loss"
+            return cls(str(problem), step, f"sprawl-admin topic accept-loss {topic}")
+        return cls(str(problem), _RETRY_STEP)
+
+    def __str__(self) -> str:
+        return f"{self.cause}. Fix: {self.step}" + (f" with `{self.command}`" if self.command else "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +118,8 @@ class NodeTables:
         """By topic."""
         self._begun = asyncio.Event()
         """Is set, and replaced, when a writer begins, or pauses."""
-        self._paused: set[str] = set()
-        """Topics whose tables cannot continue now."""
+        self.stopped: dict[str, TableStop] = {}
+        """The tables that cannot continue now, by topic."""
         self._suspended: set[UUID] = set()
         """Topics whose tables an erasure is rewriting."""
         self._changed = asyncio.Event()
@@ -116,11 +133,12 @@ class NodeTables:
         return url_of_tables(self._config(), self._runtime)
 
     def lags(self) -> dict[str, tuple[float, float]]:
-        """Returns each table's lag and target lag in seconds, by topic."""
+        """Returns each table's lag and target lag in seconds, by topic. The lag of a stopped table is unknown."""
         now = self._runtime.clock.monotonic()
         return {
             topic: (0.0 if each.waiting_since is None else now - each.waiting_since, each.target_seconds)
             for topic, each in self.writers.items()
+            if topic not in self.stopped
         }
 
     async def run(self, changed: asyncio.Event) -> None:
@@ -231,12 +249,12 @@ class NodeTables:
         """Waits until a table that this broker writes has the current records. Raises `ApiError`, `ClientError`."""
         try:
             async with asyncio.timeout(seconds):
-                while topic not in self.writers and topic not in self._paused:
+                while topic not in self.writers and topic not in self.stopped:
                     begun = self._begun
                     self._wanted.set()
                     await begun.wait()
-                if topic in self._paused:
-                    reason = f"broker {self._cluster.node_id} has stopped writing it: see its log"
+                if topic in self.stopped:
+                    reason = f"broker {self._cluster.node_id} has stopped writing it: run `sprawl-admin cluster doctor`"
                     raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, reason)
                 await self.writers[topic].catch_up()
         except TimeoutError:
@@ -263,23 +281,24 @@ class NodeTables:
                 self._mark_begun()
                 await writer.run()
             except (LostRecords, LayoutConflict, StoreError) as problem:
-                reason = f"{problem}{_LOST_RECORDS_ADVICE if isinstance(problem, LostRecords) else ''}"
-                log.error("table of %s: %s; retrying in %d s", wanted.topic, reason, _RETRY_SECONDS)
-                self._record_event("table", wanted.topic, reason)
-                await self._pause(wanted.topic)
+                stop = TableStop.of(wanted.topic, problem)
+                log.error("table of %s is no longer updated: %s", wanted.topic, stop)
+                self._record_event("table", wanted.topic, str(stop))
+                await self._pause(wanted.topic, stop)
             except Exception:
                 log.exception("table of %s: failed, retrying in %d s", wanted.topic, _RETRY_SECONDS)
-                await self._pause(wanted.topic)
+                cause = f"its writer has failed with the error in the log of broker {self._cluster.node_id}"
+                await self._pause(wanted.topic, TableStop(cause, _RETRY_STEP))
             finally:
                 self.writers.pop(wanted.topic, None)
 
-    async def _pause(self, topic: str) -> None:
-        self._paused.add(topic)
+    async def _pause(self, topic: str, stop: TableStop) -> None:
+        self.stopped[topic] = stop
         self._mark_begun()
         try:
             await sleep(_RETRY_SECONDS)
         finally:
-            self._paused.remove(topic)
+            del self.stopped[topic]
 
     def _mark_begun(self) -> None:
         self._begun.set()

@@ -16,6 +16,7 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.image import ConfigKind
+from sprawl.features.tables import alerts
 from sprawl.features.tables.feature import TablesFeature
 from sprawl.features.tables.iceberg.lake_table import LakeTable
 from sprawl.features.tables.writer import node_requests
@@ -29,15 +30,19 @@ from sprawl_protocol.messages import (
     DeleteTopicsRequest,
     DeleteTopicsResponse,
     DeleteTopicState,
+    ElectLeadersRequest,
+    ElectLeadersResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestAlterConfigsResource,
     IncrementalAlterConfigsResponse,
+    TopicPartition,
 )
 from tests import unguarded
 from tests.api_errors import raises_code
 from tests.features.tables.producing import produce
 from tests.simulated_cluster import run_cluster
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, services_of
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -317,5 +322,42 @@ def test_retention_waits_for_a_stalled_table_on_a_nearly_full_disk(monkeypatch: 
         faults.down = False
         await asyncio.sleep(180)
         assert await log_start() == 1
+
+    play(story, kept_ms=0)
+
+
+@pytest.mark.long
+def test_table_that_is_ahead_of_its_topic_raises_an_alert_with_the_fix() -> None:
+    async def story(cluster: SimulatedCluster, store: ObjectStore, faults: StoreFaults) -> None:
+        runtime = cluster.world.driver.runtime
+        links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
+        await eventually(lambda: all(member.ready for member in cluster.members.values()))
+        await create(links, partitions=1, replicas=2, min_isr=1, settings=SETTINGS)
+        await produce(links, 0, b'{"n": 1}')
+        image = services_of(cluster.members[1]).image
+        await eventually(lambda: TOPIC in image().topics)
+        leader, follower = (cluster.members[broker] for broker in image().topics[TOPIC].partitions[0].replicas)
+        await follower.stop()
+        await produce(links, 0, b'{"n": 2}')
+        await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime), store, {1, 2})
+        await leader.stop()
+        follower.restart()
+
+        async def elect_uncleanly() -> bool:
+            partitions = [TopicPartition(topic=TOPIC, partitions=[0])]
+            request = ElectLeadersRequest(election_type=1, topic_partitions=partitions)
+            await (await links.to(follower.name)).request(request, expect=ElectLeadersResponse)
+            return services_of(follower).image().topics[TOPIC].partitions[0].leader == follower.node_id
+
+        await eventually(lambda: follower.ready, 60)
+        await eventually(elect_uncleanly, 60, pause=1)
+        await asyncio.sleep(60)
+
+        feature = services_of(follower).feature(TablesFeature)
+        assert TOPIC not in feature.service.lags(), "a stopped table has no lag of zero"
+        (alert,) = alerts.table_stopped.new_condition()(feature)
+        assert alert.command == f"sprawl-admin topic accept-loss {TOPIC}"
+        with raises_code(ErrorCode.BROKER_NOT_AVAILABLE):
+            await follower.machine.run(_caught_up(services_of(follower)))
 
     play(story, kept_ms=0)

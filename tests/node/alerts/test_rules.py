@@ -15,6 +15,7 @@ from sprawl.base.contract.link_findings import FindingKind, LinkFinding
 from sprawl.base.contract.tiers import KeptObjects
 from sprawl.base.contract.verdicts import VerdictKind
 from sprawl.broker.share.dead_letter_queue import RecentLetters
+from sprawl.features.tables.node_tables import TableStop
 from sprawl.node import alerts
 from sprawl.node.alerts import catalog
 from sprawl.node.alerts.tiers import TierLagging
@@ -86,6 +87,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ConnectUnreachable", {"problem": "connection refused"}, {"cluster": 1}),
         ("ConnectUnreachable", {"problem": ""}, {}),
         ("FormerTableKept", {"former": {"orders": "s3://lake/topics/orders"}}, {"orders": 1}),
+        ("TableStopped", {"service.stopped": {"orders": TableStop("it is ahead", "accept the loss")}}, {"orders": 1}),
         ("QuorumAtRisk", quorum(1, 0), {}),
         ("QuorumAtRisk", quorum(3, 1), {}),
         ("QuorumAtRisk", quorum(3, None), {}),
