@@ -215,8 +215,8 @@ def cluster_restore(
 
         report = in_store(from_, lambda store, runtime: restore(store, runtime, request, progress))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
-    diskless = ", diskless.storage.system.enable=true" * bool(report.diskless_topics)
-    settings = f"remote.log.storage.system.enable=true{diskless} and sprawl.tier.url={typed_url(from_)}"
+    diskless = " --set diskless.storage.system.enable=true" * bool(report.diskless_topics)
+    settings = f"--bucket {typed_url(from_)}{diskless}, and your former --config and --listeners"
     said = f"restored; start the broker with {settings}" if yes else "nothing was changed; add --yes to proceed"
     for note in report.setting_notes:
         click.echo(note, err=True)
@@ -301,6 +301,7 @@ def _restore_facts(report: RestoreReport) -> Cells:
         "backup_written": report.backup_written,
         "known_until": report.known_until,
         "complete_until": report.complete_until,
+        "moment": report.moment,
         "topics_without_backup": ", ".join(report.topics_without_backup),
         "topics": report.topics,
         "groups": report.groups,

@@ -87,6 +87,8 @@ def topic_erase(
         return await erase_key(session, search_files, reader, wanted, step, report=partial(click.echo, err=True))
 
     erasure = run(target(bootstrap, timeout, http), work)
+    if yes and erasure.readable is False and erasure.copies and for_people(output):
+        click.echo("Removed:", err=True)
     if erasure.copies or not for_people(output):
         _show_copies(erasure.copies, output)
     if (compared := erasure.key_format) and compared.format:
