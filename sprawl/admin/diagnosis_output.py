@@ -28,7 +28,7 @@ def print_diagnosis(
     label = click.style(diagnosis.level.upper().ljust(len(_INDENT)), fg=LEVEL_COLORS.get(diagnosis.level), bold=True)
     click.echo(label + click.style(visible(diagnosis.title_line), bold=True))
     if diagnosis.headline and diagnosis.evidence.rstrip(".") != diagnosis.headline:
-        print_indented(diagnosis.evidence)
+        print_indented(diagnosis.evidence.removeprefix(f"{diagnosis.headline}: "))
     for detail in details:
         print_indented(detail, "- ")
     if diagnosis.step:
