@@ -60,6 +60,8 @@ _STALE_STATE_ERRORS: Final = frozenset(
 )
 """Errors that mean that another leader or an administrator has changed or deleted the state."""
 _RETRY_SECONDS: Final = 1.0
+_START_DELAY_SECONDS: Final = 2.0
+"""Time for which a queue's new start offset waits for another write to store it."""
 """Seconds before a failed write of releases is retried."""
 NOT_A_QUEUE: Final = "cannot retry records at a chosen time: set its share.release.backoff.mode, or release them"
 
@@ -116,6 +118,7 @@ class LedSharePartition:
         """Releases that the share coordinator failed to store. Every later write includes them."""
         self._timer: asyncio.TimerHandle | None = None
         self._retry: asyncio.TimerHandle | None = None
+        self._start_timer: asyncio.TimerHandle | None = None
         self._loading = asyncio.create_task(self._load(), name=f"share partition {key}: loading")
         self._loading.add_done_callback(self._on_loading_ended)
         self._writing: asyncio.Task[None] | None = None
@@ -234,7 +237,7 @@ class LedSharePartition:
         self.watchers.changed()
 
     def _stop_timers_and_reader(self) -> None:
-        for timer in (self._timer, self._retry):
+        for timer in (self._timer, self._retry, self._start_timer):
             if timer is not None:
                 timer.cancel()
         if self.reader is not None:
@@ -496,6 +499,17 @@ class LedSharePartition:
                 self._schedule_retry()
                 break
         self._writing = None
+        if self._start_timer is None and self._has_unstored_start():
+            self._start_timer = asyncio.get_running_loop().call_later(_START_DELAY_SECONDS, self._store_last_start)
+
+    def _has_unstored_start(self) -> bool:
+        """An acknowledgement moves the start offset only after its own write. Retention waits for the stored one."""
+        return isinstance(self._records, QueuedSharePartition) and self._records.start_offset > self._stored_start
+
+    def _store_last_start(self) -> None:
+        self._start_timer = None
+        if self._writing is None and not self._unstored and self._has_unstored_start():
+            self.store_start()
 
     def _observe_releases(self, write: StateWrite) -> None:
         letters = sum(run.end - run.first for run in write.dead_letters)

@@ -74,8 +74,21 @@ async def test_gap_at_the_end_of_the_log_leaves_no_lag(tmp_path: Path, group) ->
         for gap in empty_batches(0, FAR, 0):
             await node.led.append_imported(memoryview(gap), headers(gap)).wait()
         assert await Member(node).fetch(max_wait_ms=50) == []
+        await until_start_is_stored(node, FAR)
 
-        async def is_stored() -> bool:
-            return (await node.states.client.summaries("g", [(TOPIC, 0)]))[TOPIC, 0].start_offset == FAR
 
-        await eventually(is_stored, 30)
+async def test_idle_queue_stores_the_start_offset_after_its_last_job(tmp_path: Path) -> None:
+    """Retention and the backup read only this offset."""
+    async with ordered(tmp_path) as node:
+        await produce(node.led, "only")
+        member = Member(node)
+        assert await member.fetch() == [(0, 0, 1)]
+        assert await member.fetch((0, 0, ACCEPT)) == []
+        await until_start_is_stored(node, 1)
+
+
+async def until_start_is_stored(node, offset: int) -> None:
+    async def is_stored() -> bool:
+        return (await node.states.client.summaries("g", [(TOPIC, 0)]))[TOPIC, 0].start_offset == offset
+
+    await eventually(is_stored, 30)
