@@ -57,6 +57,7 @@ from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.files.transactions import AbortedTransactions
 from sprawl.storage.log.missing_segments import discard_segment, finish_deletions, replace_missing
 from sprawl.storage.log.reading import read_segment
+from sprawl_protocol.contents import read_varint
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
 
@@ -67,6 +68,7 @@ _LAST_OFFSET_DELTA_POSITION: Final = 23
 """Position of `lastOffsetDelta` in a batch header."""
 _CRC_POSITION: Final = 17
 """Position of the checksum in a batch header. It covers the rest of the batch."""
+_MAX_VARINT_BYTES: Final = 10
 _MAX_PENDING_CHANGES: Final = 4096
 _BATCHES_PER_ITERATION: Final = 500
 """Batches to read per event loop iteration. They take about 4 ms, however small they are."""
@@ -427,7 +429,7 @@ class _Recovery:
 
     async def _copy_aside(self, segment: Segment, position: int) -> None:
         """Copies the intact batches after a torn write, which only `fsync` durability has never acknowledged."""
-        if self._strays is not None and await _has_batch_from(segment, position + 1):
+        if self._strays is not None and await _has_batch_after(segment, position):
             scanned = await scan_segment(self._files, segment.file.path)
             await self._strays.copy(run for run in scanned.all_runs if run.position > position)
 
@@ -616,7 +618,7 @@ class _Recovery:
                 return False  # the batch is complete, but its length field is corrupt
         elif self._power_failed is False or await _is_batch_at(segment, error.position):
             return False  # a process crash can omit bytes, but cannot corrupt them
-        return not await _has_batch_from(segment, error.position + 1)
+        return not await _has_batch_after(segment, error.position)
 
 
 def _is_before(header: BatchHeader, offset: int | None) -> bool:
@@ -681,6 +683,45 @@ async def _checksum_covers_rest(segment: Segment, position: int) -> bool:
         checksum = crc32c(data, checksum)
         cursor = cursor + len(data)
     return checksum == int.from_bytes(head[_CRC_POSITION : _CRC_POSITION + 4], "big")
+
+
+async def _has_batch_after(segment: Segment, position: int) -> bool:
+    """Returns True if an intact batch may follow the invalid one at `position`, as opposed to being part of a value."""
+    return await _has_batch_from(segment, position + 1) and not await _ends_within_records(segment, position)
+
+
+async def _ends_within_records(segment: Segment, position: int) -> bool:
+    """Returns True if a batch's header and the lengths of its records agree that the file ends within that batch.
+
+    The header alone proves nothing, because its length may be damaged. Compressed records cannot confirm it.
+    """
+    end = segment.file.size
+    data = await segment.file.read(position, _CHUNK_BYTES)
+    header = BatchHeader(bytes(data[:HEADER_SIZE]))
+    batch_end = position + header.size
+    if (header.magic, header.base_offset, header.codec_number) != (MAGIC, segment.next_offset, 0) or batch_end <= end:
+        return False
+
+    cursor = position + HEADER_SIZE
+    for remaining in range(header.record_count, 0, -1):
+        if cursor + _MAX_VARINT_BYTES > position + len(data):
+            position = cursor
+            data = await segment.file.read(position, _CHUNK_BYTES)
+        try:
+            length, after_length = read_varint(data, cursor - position)
+        except IndexError:
+            return True
+        except ProtocolError:
+            return False
+
+        cursor = position + after_length + length
+        if length <= 0 or cursor > batch_end or (cursor == batch_end) != (remaining == 1):
+            return False
+        if cursor >= end:
+            return True
+        if remaining % _BATCHES_PER_ITERATION == 0:
+            await sleep(0)
+    return False
 
 
 async def _has_batch_from(segment: Segment, position: int) -> bool:

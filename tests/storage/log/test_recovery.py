@@ -18,7 +18,7 @@ from sprawl.storage.log.recovery import recover
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import Record, build_batch, headers
 from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
 from tools.harness.waiting import eventually
@@ -89,6 +89,44 @@ async def test_recovery_truncates_a_partial_last_batch(disk: Disk) -> None:
     async with after.log() as log:
         assert await offsets(log) == list(range(4))
         assert append(log) == 4
+
+
+async def crash_after_values_with_batches(disk: Disk) -> tuple[Disk, int]:
+    """Writes three batches of two records, with batches in their values. Also returns the size of one."""
+    value = b"".join(build_batch([Record(offset, 1, None, b"foreign")], base_offset=offset) for offset in range(4, 8))
+    async with disk.log() as log:
+        for _ in range(3):
+            batch = memoryview(build_batch([Record(0, 1000, None, value)] * 2))
+            log.append(batch, headers(batch), 0, 1000)
+        await written(log)
+        return disk.crashed(), log.size_bytes // 3
+
+
+@pytest.mark.parametrize("power_failed", [False, True, None])
+@pytest.mark.parametrize("missing", [1, 310, 311, 400], ids=["last", "in-length", "between", "first"])
+async def test_recovery_truncates_a_partial_batch_whose_values_contain_batches(
+    disk: Disk, missing: int, power_failed: bool | None
+) -> None:
+    after, _ = await crash_after_values_with_batches(disk)
+    after.segments[-1].write_bytes(after.segments[-1].read_bytes()[:-missing])
+
+    manager = LogManager(after.runtime, str(after.path), SETTINGS, power_failed=power_failed)
+    await manager.start()
+    log = await manager.open(TOPIC_ID, "orders", 0, config())
+    outcome = log.damaged, log.log_end_offset
+    await manager.close()
+    assert outcome == (None, 4)
+    assert not list(after.path.glob("cut.*"))
+
+
+@pytest.mark.parametrize("also", [None, 17, 57, 60, 200], ids=["alone", "checksum", "negative", "count", "value"])
+async def test_wrong_length_of_a_batch_whose_values_contain_batches_is_damage(disk: Disk, also: int | None) -> None:
+    after, size = await crash_after_values_with_batches(disk)
+    for position in filter(None, [9, also]):
+        after.flip(after.segments[-1], size + position)
+    async with after.log() as log:
+        assert log.damaged is not None
+    assert after.segments[-1].stat().st_size == 3 * size
 
 
 async def test_mid_segment_corruption_marks_the_log_damaged_without_truncation(disk: Disk) -> None:
