@@ -7,12 +7,14 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.network import NetworkLinkState
-from sprawl.cluster.controller.elections import Election, ElectionType
+from sprawl.cluster.controller.demotion import mark_unstable_network
+from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment
 from sprawl_protocol.errors import ErrorCode
 from tests.node.alerts.staged import holding
 from tests.scenarios.busy_cluster import patient_connections, play  # noqa: F401 - a fixture
+from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
-from tools.simulate.clients import TOPIC
+from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import services_of
 from tools.simulate.run import simulate
 from tools.simulate.world import WorldPlan
@@ -93,3 +95,32 @@ def test_alert_events_and_elections_name_the_unstable_host():
         assert not holding("SprawlNetworkImpaired", {"services": services})
 
     play(trouble, machine_of=str)
+
+
+@pytest.mark.parametrize("min_isr", [1, 2])
+def test_move_to_two_replicas_readmits_the_demoted_one_before_it_completes(min_isr):
+    async def scenario(cluster):
+        await eventually(lambda: all(member.ready for member in cluster.members.values()), 60)
+        member = cluster.members[services_of(cluster.members[1]).image().controller_id]
+        services = services_of(member)
+        links = ClientLinks(cluster.world.driver.runtime, [member.name])
+        await create(links, partitions=1, replicas=3, min_isr=min_isr)
+        await eventually(lambda: TOPIC in services.image().topics, 10)
+
+        def partition():
+            return services.image().topics[TOPIC].partitions[0]
+
+        async def demote(broker):
+            await services.quorum.propose(mark_unstable_network(services.image(), {broker}))
+
+        leader = partition().leader
+        demoted = next(broker for broker in partition().replicas if broker not in (leader, member.node_id))
+        await member.machine.run(demote(demoted))
+        await eventually(lambda: demoted not in partition().isr, 10)
+
+        move = Reassignment(TOPIC, 0, [leader, demoted])
+        assert not any(await member.machine.run(services.metadata.controller.reassign([move])))
+        await eventually(lambda: partition().replicas == (leader, demoted), 5)
+        assert set(partition().isr) == {leader, demoted}
+
+    run_cluster(scenario)

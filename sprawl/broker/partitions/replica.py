@@ -29,8 +29,8 @@ from sprawl.broker.partitions.insync import DISK_FULL_EPOCH, FollowerState, InSy
 from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.partitions.waiting import Commit, PartitionWaiters
 from sprawl.broker.partitions.watchers import Watchers
-from sprawl.cluster.controller.demotion import MIN_ISR_AFTER_DEMOTION
 from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
+from sprawl.cluster.controller.leadership import MIN_ISR_AFTER_DEMOTION
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.cluster.metadata.mirrors import reject_producer
 from sprawl.storage.log.log import Log
@@ -121,6 +121,7 @@ class Replica(LogOwner):
         """True if the current reassignment removes this replica."""
         self._adding: tuple[int, ...] = ()
         """Replicas that the current reassignment adds."""
+        self._removing: tuple[int, ...] = ()
 
         self.hold: asyncio.Event | None = None
         """An event that is set when a handover stops holding new batches, or None if none are being held."""
@@ -238,6 +239,7 @@ class Replica(LogOwner):
             self.awaits_loss_check = False
         self._is_removing = self._node_id in image.removing_replicas
         self._adding = image.adding_replicas
+        self._removing = image.removing_replicas
 
     def close(self, reason: ApiError) -> None:
         """Rejects pending and future requests with `reason`, because this broker no longer hosts the replica."""
@@ -521,9 +523,15 @@ class Replica(LogOwner):
 
     def needs(self, follower: int) -> bool:
         """Returns True if commits, a reassignment or a failover depend on this demoted follower."""
-        return self.insync is not None and (
-            follower in self._adding or not self.may_commit or len(self.insync.isr) < MIN_ISR_AFTER_DEMOTION
-        )
+        insync = self.insync
+        if insync is None:
+            return False
+        if follower in self._adding or not self.may_commit or len(insync.isr) < MIN_ISR_AFTER_DEMOTION:
+            return True
+
+        isr_after_move = {*insync.isr, *self._adding}.difference(self._removing)
+        min_isr = self.log.config.min_insync_replicas_for(len(insync.followers) + 1 - len(self._removing))
+        return follower not in self._removing and len(isr_after_move) < max(min_isr, MIN_ISR_AFTER_DEMOTION)
 
     def expect_joining(self, eligible: Callable[[int, int], bool]) -> bool:
         """Makes the high watermark wait for followers that are about to join the ISR. Returns whether there are any."""

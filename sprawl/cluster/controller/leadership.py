@@ -49,6 +49,7 @@ from sprawl_protocol.primitives import NO_ID
 
 _UNCHANGED: Final = PartitionChangeRecord()
 _EXPENDABLE_TOPICS: Final = (EVENTS_TOPIC, LOAD_TOPIC)
+MIN_ISR_AFTER_DEMOTION: Final = 2
 Active = Callable[[int], bool]
 
 
@@ -62,7 +63,7 @@ class LeadershipRules:
     diskless_hosts: tuple[int, ...] | None = None
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
     slow: frozenset[int] = frozenset()
-    """Demoted brokers (`demotion.py`). They lead last, and no move waits for them."""
+    """Demoted brokers (`demotion.py`). They lead last, and a move waits for them only if its ISR needs them."""
     held: Callable[[int], Sequence[int]] | None = field(default=None, compare=False)
     """Returns the replicas of a partition that a move must not remove yet (`metadata/replica_holds.py`)."""
     has_new_disk: Callable[[PartitionImage, int], bool] = field(default=lambda *_: False, compare=False)
@@ -117,7 +118,10 @@ def partition_change(
         active = _active_without(offline, active)
     usable = _active_without(without, active)
     in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
-    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_isr(move.target))
+    required = rules.min_isr(move.target)
+    if any(replica in rules.slow and active(replica) for replica in move.target):
+        required = max(required, MIN_ISR_AFTER_DEMOTION)
+    move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), required)
     if rules.held is not None and move.replicas != partition.replicas:
         move = move.keeping(_among(partition.replicas, rules.held(partition.index)))
     in_sync = _among(in_sync, move.replicas)

@@ -8,9 +8,10 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.cluster.controller import elections, leadership
 from sprawl.cluster.controller.demotion import demotion_records, mark_slow
 from sprawl.cluster.controller.elections import leadership_rules
+from sprawl.cluster.controller.isr_changes import alter_partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.settings import ClusterSettings
-from tests.cluster.controller.placed import at, first, then, with_slow
+from tests.cluster.controller.placed import at, first, isr_change, then, with_slow
 
 
 def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
@@ -49,3 +50,32 @@ def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
     assert not elections.move_leaders_off(image, {2})
     well = then(image, mark_slow(image, set(), {}))
     assert first(then(well, elections.elect_preferred_leaders(well, rules_of(well)))).leader == 1
+
+
+@pytest.mark.parametrize("min_isr", [1, 2])
+def test_move_waits_for_a_slow_broker_that_is_one_of_its_two_replicas(min_isr):
+    image = with_slow({3}, at([1, 2, 3], 1, [1, 2]))
+    image = then(image, elections.reassign(image, elections.Reassignment("t", 0, [1, 3]), rules_of(image, min_isr)))
+    assert first(image).isr == (1, 2)
+
+    image = then(image, alter_partition(image, 1, isr_change(image, [1, 2, 3]), rules_of(image, min_isr)))
+    assert (first(image).replicas, first(image).isr) == ((1, 3), (1, 3))
+
+
+@pytest.mark.parametrize(
+    ("target", "in_sync"), [([3, 4], {1, 2, 3}), ([1, 3, 4], {1, 2})], ids=["needed", "not needed"]
+)
+def test_slow_broker_stays_in_sync_if_the_target_of_a_move_needs_it(target, in_sync):
+    image = with_slow({3}, at([1, 2, 3], 1, [1, 2, 3]))
+    image = then(image, elections.reassign(image, elections.Reassignment("t", 0, target), rules_of(image)))
+    image = then(image, demotion_records(image, rules_of(image), 10))
+    assert set(first(image).isr) == in_sync
+
+
+def test_slow_broker_stays_in_sync_if_the_cancellation_of_a_move_needs_it():
+    image = with_slow({3}, at([1, 3], 1, [1, 3]))
+    image = then(image, elections.reassign(image, elections.Reassignment("t", 0, [2, 4]), rules_of(image)))
+    image = then(image, alter_partition(image, 1, isr_change(image, [1, 3, 2]), rules_of(image)))
+    image = then(image, demotion_records(image, rules_of(image), 10))
+    image = then(image, elections.reassign(image, elections.Reassignment("t", 0, None), rules_of(image)))
+    assert first(image).isr == (1, 3)
