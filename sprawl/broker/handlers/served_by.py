@@ -359,7 +359,8 @@ def _to_coordinator(
 def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str) -> Handler:
     """Wraps a handler so that batched requests are served in slices, each split among its coordinators.
 
-    All slices share one deadline for retries, so that an offline coordinator delays the response only once.
+    All slices share one deadline for retries, after which they skip the coordinators that have not responded. A
+    coordinator that is offline or hangs thus delays the response only once.
 
     `field` is the field for the group ID or transactional ID, in each item and in older requests.
     """
@@ -367,21 +368,32 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
     def coordinator_of(item: Any) -> int:
         return forwarder.coordinator_of(kind, item if isinstance(item, str) else getattr(item, field))
 
-    async def spread(context: RequestContext, request: Any, groups: Items, deadline: float) -> Any:
+    async def spread(context: RequestContext, request: Any, groups: Items, deadline: float, silent: set[int]) -> Any:
+        def node_of(item: Any) -> int:
+            node = coordinator_of(item)
+            return NOBODY if node in silent and forwarder.clock.monotonic() >= deadline else node
+
         async def send(node: int, asked: Sequence[Any]) -> Sequence[Any]:
             share = copy.copy(request)
             setattr(share, groups.asked, list(asked))
-            answer = await forwarder.ask(node, handler, context, share, _TIMEOUT)
+            try:
+                answer = await forwarder.ask(node, handler, context, share, _TIMEOUT)
+            except ClientError:
+                silent.add(node)
+                raise
+            silent.discard(node)
             return list(getattr(answer, groups.answered))
+
+        def refusal(item: Any, error: ErrorCode) -> Any:
+            code = ErrorCode.COORDINATOR_NOT_AVAILABLE if error is ErrorCode.REQUEST_TIMED_OUT else _retriable(error)
+            return groups.refusal(response_type, item, context.api_version, int(code), None)
 
         response_type = type(request).RESPONSE
         split: SplitRequest[Any, Any] = SplitRequest(
-            node_of=coordinator_of,
+            node_of=node_of,
             send=send,
             error_of=lambda answer: int(answer.error_code),
-            refusal=lambda item, error: groups.refusal(
-                response_type, item, context.api_version, int(_retriable(error)), None
-            ),
+            refusal=refusal,
             forwarder=forwarder,
             repeatable=idempotent,
         )
@@ -394,7 +406,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
 
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
 
-    def route(deadline: float, context: RequestContext, request: Any) -> Any:
+    def route(deadline: float, silent: set[int], context: RequestContext, request: Any) -> Any:
         if context.is_forwarded:
             return handler(context, request)
         groups = type(request).ITEMS[-1]
@@ -403,10 +415,10 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             return single(context, request)
         if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in requested):
             return handler(context, request)
-        return spread(context, request, groups, deadline)
+        return spread(context, request, groups, deadline, silent)
 
     def handle(context: RequestContext, request: Any) -> Any:
-        return in_slices(partial(route, forwarder.clock.monotonic() + _TIMEOUT))(context, request)
+        return in_slices(partial(route, forwarder.clock.monotonic() + _TIMEOUT, set()))(context, request)
 
     return handle
 

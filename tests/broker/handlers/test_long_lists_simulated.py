@@ -7,7 +7,9 @@ import pytest
 
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.security.access import AllowAll
+from sprawl.base.wire.client import ClientError
 from sprawl.broker.coordinators.writer import CoordinatorWriter
+from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.field_io import MAX_ELEMENTS
@@ -169,6 +171,36 @@ def test_long_list_waits_only_once_for_an_offline_coordinator():
     results = run_cluster(scenario, 3, settings).groups
     assert [result.group_id for result in results] == [group.group_id for group in groups]
     assert {result.error_code for result in results} == {ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
+
+
+@pytest.mark.long
+def test_long_list_waits_only_once_for_a_coordinator_that_hangs(monkeypatch):
+    groups = [OffsetFetchRequestGroup(group_id=f"group-{number}", topics=None) for number in range(COUNT)]
+    ask_other = Forwarder.ask_other
+
+    async def hang_on_broker_3(forwarder, node, context, request, timeout):
+        if node == 3:
+            await asyncio.sleep(timeout)
+            raise ClientError("no response")
+        return await ask_other(forwarder, node, context, request, timeout)
+
+    async def scenario(cluster):
+        await eventually(lambda: all(member.ready for member in cluster.members.values()), 60)
+        client = await connect(cluster)
+        await client.request(FindCoordinatorRequest(coordinator_keys=["group"]), 4)
+        await eventually(lambda: OFFSETS in services_of(cluster.members[1]).image().topics, 60)
+        located = await client.request(FindCoordinatorRequest(coordinator_keys=[group.group_id for group in groups]), 4)
+        monkeypatch.setattr(Forwarder, "ask_other", hang_on_broker_3)
+        return located.coordinators, (await client.request(OffsetFetchRequest(groups=groups), 8, timeout=7)).groups
+
+    coordinators, results = run_cluster(scenario, 3, {"offsets.topic.num.partitions": "3"})
+    assert {
+        (coordinator.node_id, result.error_code) for coordinator, result in zip(coordinators, results, strict=True)
+    } == {
+        (1, ErrorCode.NONE),
+        (2, ErrorCode.NONE),
+        (3, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
+    }
 
 
 @pytest.mark.parametrize(
