@@ -64,6 +64,7 @@ class LogRebuilder:
             in_segments=end,
             lost_from=former.start if former.lost_from is None and has_lost_start else former.lost_from,
             accepted_loss=self._accepted_loss(),
+            expired_until=self._expired_until(),
         )
         """The bounds of the new log."""
 
@@ -73,6 +74,17 @@ class LogRebuilder:
         if not changed:
             return earlier
         return AcceptedLoss(self._survey.newest_epoch, min(changed + ([earlier.offset] if earlier else [])))
+
+    def _expired_until(self) -> int:
+        """Assumes that a tombstone or marker has expired wherever compaction has changed another copy."""
+        survey = self._survey
+        collected = {segment.path for segment in survey.collected_segments} if survey.is_compacted else set()
+        ends = (
+            min(piece.run.compacted_until, piece.end)
+            for piece in survey.pieces
+            if piece.run.path in collected and piece.run.compacted_until > piece.start
+        )
+        return max([survey.bounds.expired_until, *ends])
 
     def _bases(self) -> list[int]:
         """Returns the new base offsets, which are those of the files that the records come from, where possible."""

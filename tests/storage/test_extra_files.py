@@ -330,6 +330,8 @@ async def test_compacted_replica_that_is_replaced_by_a_more_complete_one_is_set_
     assert loss.lost == []
     assert b"".join(path.read_bytes() for path in disk.segments) == transactional(0, *"---------arc")
     assert importable(disk) == [[], [2, 4, 6]], "the aborted record 8 must not get the outcome of a later marker"
+    async with disk.log() as log:
+        assert log.bounds.current.expired_until == 9, "a follower that lacks an expired marker must start again"
 
 
 async def test_records_of_another_replica_count_as_lost_unless_they_were_committed(disk):
