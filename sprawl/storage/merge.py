@@ -7,6 +7,7 @@
   or a value from its tombstone. A batch that compaction has changed may therefore follow only batches of its own copy,
   as on a follower. The result is the most complete copy, with unchanged batches of the others after its compacted part.
   Another copy takes its place only if that result has the same offsets and more, or is less compacted.
+- **The first batches after damage** may be part of a record, so they yield to a run that starts before them.
 - **A coordinator's state** is only in unchanged batches, because its compaction keeps nothing but tombstones. Its
   copies can therefore also be merged without their compacted parts (`merge_unchanged`).
 """
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Final, Self
 
@@ -194,9 +195,17 @@ class _Merge:
     def _fill(self, copy: LogCopy, run: IntactRun, start: int) -> None:
         """Uses a run from `start` onward, wherever no piece has its offsets yet."""
         end = self._history.fitting_end(run.epoch, run.start, min(run.end, self._wanted.stop))
+        is_committed = copy.is_from_bucket and run.epoch >= self._unclean_epoch
+        for piece in pieces_within(self.pieces, range(start, end)):
+            until = min(end, piece.end)
+            is_doubtful = piece.run.follows_damage and start < piece.run.start
+            is_unchanged = max(run.compacted_until, piece.run.compacted_until) <= piece.start
+            if is_doubtful and is_unchanged and (is_committed or self._proven.proves(run.epoch, until)):
+                index = bisect_left(self.pieces, piece.start, key=_START)
+                self.pieces[index : index + 1] = [replace(piece, start=until)] if until < piece.end else []
+
         for gap in gaps_between(self.pieces, range(start, end)):
             if gap.stop > self._wanted.start:
-                is_committed = copy.is_from_bucket and run.epoch >= self._unclean_epoch
                 is_proven = is_committed or self._proven.proves(run.epoch, gap.stop)
                 insort(self.pieces, RunPiece(run, gap.start, gap.stop, is_proven), key=_START)
                 self._history.add(run.epoch, gap.start, gap.stop)

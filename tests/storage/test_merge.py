@@ -46,6 +46,17 @@ def test_each_gap_is_filled_from_any_copy_that_has_it():
     assert merged(copy_of("a", "..11....11"), copy_of("b", "1...11"), copy_of("c", "11.....1")) == "ccaabb.caa"
 
 
+@pytest.mark.parametrize(
+    ("own", "other", "sources"),
+    [("1..111", "11111", "abbbba"), ("1..111", "bbbbb", "abbaaa"), ("1..bbb", "11111", "abbaaa")],
+    ids=["records", "loss in the other copy", "loss in this copy"],
+)
+def test_batches_after_damage_yield_to_an_earlier_run_unless_a_loss_was_accepted(own, other, sources):
+    damaged = copy_of("a", own)
+    damaged.runs[-1].follows_damage = True
+    assert merged(damaged, copy_of("b", other)) == sources
+
+
 def test_uncommitted_records_of_a_replaced_leader_do_not_fill_a_gap():
     own = copy_of("a", "11....22", indexed="11122222")
     assert merged(own, copy_of("b", "111111", committed=3, indexed="111111")) == "aab...aa"

@@ -7,12 +7,13 @@ from unittest.mock import patch
 
 import pytest
 
+from sprawl.base.contract.replica_copies import CopyListing
 from sprawl.base.runtime.real.keyvalue import RocksStore
 from sprawl.storage.cleanup.log_retention import expired
 from sprawl.storage.files.damage_markers import mark_no_other_replica
 from sprawl.storage.files.intact_runs import scan_segment
 from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
-from sprawl.storage.files.log_copies import CopySources, store_sources
+from sprawl.storage.files.log_copies import CopySources, broker_copy, store_sources
 from sprawl.storage.files.log_start_file import save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import file_name
@@ -20,7 +21,7 @@ from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.records import HEADER_SIZE, Record, build_batch, headers
 from sprawl_protocol.transaction_markers import ReadCommitted, TransactionMarker, build_marker
 from tests.api_errors import raises_code
 from tests.storage.conftest import TOPIC_ID, append, offsets, written
@@ -116,6 +117,49 @@ async def test_batch_in_the_last_header_of_a_damaged_batch_never_becomes_a_recor
     size = await write_lookalikes(disk, [damaged], "header")
     disk.flip(disk.segments[0], damaged * size + position)
     await check_only_loss(disk, damaged)
+
+
+def zero(segment, start, stop):
+    data = segment.read_bytes()
+    segment.write_bytes(data[:start] + bytes(stop - start) + data[stop:])
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "inner", "lost"),
+    [
+        (5, 5, [5], range(5, 6)),
+        (3, 3, [3], range(3, 6)),
+        (3, 3, [1, 2, 3], range(3, 6)),
+        (3, 3, [4, 5], range(3, 4)),
+        (1, 3, [2], range(1, 4)),
+    ],
+    ids=str,
+)
+async def test_batches_after_a_destroyed_header_count_only_if_their_offsets_fit(disk, first, last, inner, lost):
+    size = await write_lookalikes(disk, inner, "header")
+    zero(disk.segments[0], first * size, last * size + HEADER_SIZE)
+    await find_damage(disk)
+    assert [loss.lost for loss in await salvage(disk)] == [[lost]]
+    assert {header.size for _, header in headers(disk.segments[0].read_bytes()) if header.record_count} == {size}
+
+
+@pytest.mark.parametrize("is_other_damaged", [False, True])
+async def test_batch_after_a_destroyed_header_yields_to_the_record_of_another_replica(disk, is_other_damaged):
+    size = await write_lookalikes(disk, [3], "header")
+    content = disk.segments[0].read_bytes()
+    zero(disk.segments[0], 2 * size, 3 * size + HEADER_SIZE)
+    await find_damage(disk)
+
+    listing = CopyListing(epochs=((3, 0),), high_watermark=6, end=6)
+    other = disk.path / "orders-0" / broker_copy(2, listing) / file_name(0)
+    other.parent.mkdir(parents=True)
+    other.write_bytes(content)
+    if is_other_damaged:
+        zero(other, size, 2 * size)
+    store_sources(disk.runtime.files, str(disk.path / "orders-0"), CopySources(replicas={2: [listing]}))
+
+    assert [loss.lost for loss in await salvage(disk)] == [[]]
+    assert disk.segments[0].read_bytes() == content
 
 
 async def test_file_that_is_shortened_to_the_end_of_a_value_does_not_prove_the_batches_in_it(disk):

@@ -5,7 +5,8 @@ cover its offset, so a batch also has to agree with its neighbors. The functions
 
 A record's value may itself contain batches, so a search after damage proves nothing. Adjacent batches count only if the
 length fields lead to one of them from the file's start, or if they end with the file and no header claims their bytes.
-Those inside a damaged batch are ignored, if its length or its checksum shows where it ends.
+Those inside a damaged batch are ignored, if its length or its checksum shows where it ends. Otherwise they must have
+consecutive offsets, and leave at least one offset for the damaged batch.
 """
 
 from __future__ import annotations
@@ -55,6 +56,8 @@ class IntactRun:
     has_gaps: bool = False
     """True if some offsets have no batch, as after the compaction of early releases."""
     has_transactions: bool = False
+    follows_damage: bool = False
+    """True if the file is damaged before it, so that its first batches may be the last header of a lost record."""
 
     def extend(self, header: BatchHeader) -> None:
         if header.base_offset > self.end:
@@ -175,7 +178,12 @@ class _BatchChain:
 
     start: int
     end: int
+    base_offset: int = 0
+    next_offset: int = 0
     is_proven: bool = False
+
+    def continues_with(self, position: int, header: BatchHeader) -> bool:
+        return position == self.end and (self.is_proven or header.base_offset == self.next_offset)
 
 
 class _DamagedBatch:
@@ -223,10 +231,11 @@ class _ChainTracker:
         await self._follow_lengths(position)
         await self._ignore_enclosed(position, header.base_offset)
 
-        if not self.chains or self.chains[-1].end != position:
-            self.chains.append(_BatchChain(position, position))
+        if not self.chains or not self.chains[-1].continues_with(position, header):
+            self.chains.append(_BatchChain(position, position, header.base_offset))
         chain = self.chains[-1]
         chain.end += header.size
+        chain.next_offset = header.next_offset
         if position == self._boundary or chain.is_proven:
             chain.is_proven = True
             self._boundary = chain.end
@@ -238,7 +247,8 @@ class _ChainTracker:
         await self._ignore_enclosed(size, None)
         is_shortened = self._damaged is not None and self._damaged.is_plausible and self._damaged.claimed_end > size
         if self.chains and self.chains[-1].end == size and not is_shortened:
-            self.chains[-1].is_proven = True
+            proven_ends = [_base_of(self._file.path), *(chain.next_offset for chain in self.chains if chain.is_proven)]
+            self.chains[-1].is_proven |= self.chains[-1].base_offset > proven_ends[-1]
 
     async def _follow_lengths(self, position: int) -> None:
         while self._boundary < position:
@@ -302,7 +312,9 @@ def _add_if_in_sequence(
 
     if last is None or is_after_damage or header.partition_leader_epoch != last.epoch:
         start = header.base_offset if is_after_damage else segment.end
+        follows_damage = is_after_damage or (last is not None and last.follows_damage)
         last = IntactRun(segment.path, position, start, header.partition_leader_epoch, end=start, compacted_until=start)
+        last.follows_damage = follows_damage
         segment.runs.append(last)
     last.extend(header)
 
