@@ -5,7 +5,8 @@ its links are broken. The table decides two things, and `node/wiring/link_health
 
 - **Which host to demote.** It has unstable links to at least two running hosts, and to more than any other host has. A
   single link demotes neither end, because either may be the cause. No host is demoted if most links between the others
-  are unstable too, and a second one is never demoted.
+  are unstable too, and a second one is never demoted. One unstable link suffices if the host's other links are down,
+  because stalls on a congested host may take minutes to end.
 - **Which voter should be the controller**, if one reaches more hosts than the current controller.
 
 A peer that does not respond may have stopped. Such a link therefore counts as down only after both brokers have sent
@@ -142,6 +143,10 @@ class HostDemotion:
         pairs = _host_pairs(table.impaired(), LinkFault.UNSTABLE, hosts)
         running = {hosts[broker] for broker in table.reporting_brokers() & hosts.keys()}
         suspect = _host_that_explains(pairs, running, demoted_hosts)
+        if suspect is None:
+            down_pairs = _host_pairs(table.impaired(), LinkFault.DOWN, hosts)
+            host = _host_that_explains(pairs | down_pairs, running, demoted_hosts)
+            suspect = host if any(host in pair and pair <= running for pair in pairs) else None
         if suspect != self._suspect:
             self._suspect, self._suspected_at = suspect, now
 
@@ -159,7 +164,7 @@ class HostDemotion:
 
 
 def _host_that_explains(pairs: Set[frozenset[str]], running: Set[str], demoted_hosts: Set[str]) -> str | None:
-    """Returns the host that the unstable links implicate. A link is evidence only if its other end is running."""
+    """Returns the host that the impaired links implicate. A link is evidence only if its other end is running."""
     witnesses = Counter(host for pair in pairs for host in pair if pair - {host} <= running)
     most = max(witnesses.values(), default=0)
     implicated = {host for host, count in witnesses.items() if count == most}

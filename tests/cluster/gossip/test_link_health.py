@@ -80,14 +80,17 @@ class Observed:
         self.table, self.demotion = LinkTable(), HostDemotion()
         self.history = [frozenset()]
 
-    def run(self, seconds, fault=UNSTABLE, pairs=(), *, stopped=(), paused=()):
-        links = [ends for pair in pairs for ends in (pair, pair[::-1])]
+    def run(self, seconds, fault=UNSTABLE, pairs=(), *, down=(), stopped=(), paused=()):
+        faults = dict.fromkeys(pairs, fault) | dict.fromkeys(down, DOWN)
+        links = [(*ends, fault) for pair, fault in faults.items() for ends in (pair, pair[::-1])]
         for _ in range(seconds):
             self.now += 1
             digests = {
                 broker: Digest(
                     wall_ms=self.now,
-                    links=tuple(LinkReport(peer, fault, 9.0, 20.0) for source, peer in links if source == broker),
+                    links=tuple(
+                        LinkReport(peer, fault, 9.0, 20.0) for source, peer, fault in links if source == broker
+                    ),
                     is_steady=broker not in paused,
                 )
                 for broker in self.hosts.keys() - set(stopped)
@@ -110,6 +113,31 @@ def test_single_unstable_link_demotes_neither_end():
     observed = Observed(hosts_of(5))
     observed.run(120, pairs=[(1, 2)])
     assert not any(observed.history)
+
+
+def test_link_that_is_down_is_the_second_witness_against_a_host_with_an_unstable_link():
+    assert Observed(hosts_of(4)).run(6, pairs=[(1, 4)], down=[(2, 4), (3, 4)]) == {4}
+
+
+@pytest.mark.parametrize(
+    "evidence",
+    [
+        {"down": [(1, 4), (2, 4), (3, 4)]},
+        {"pairs": [(1, 2)], "down": [(1, 4), (3, 4), (4, 5)]},
+        {"pairs": [(1, 4)], "down": [(2, 4)], "paused": [2]},
+        {"pairs": [(1, 4)], "down": [(2, 4)], "paused": [4]},
+        {"pairs": [(1, 4)], "down": [(2, 4)], "stopped": [2]},
+    ],
+    ids=["cut", "cut of another host", "paused witness", "paused suspect", "stopped witness"],
+)
+def test_links_that_are_down_demote_nobody_without_proof(evidence):
+    observed = Observed(hosts_of(5))
+    observed.run(60, **evidence)
+    assert not any(observed.history)
+
+
+def test_cut_of_one_host_does_not_hide_the_unstable_links_of_another():
+    assert Observed(hosts_of(6)).run(20, pairs=[(1, 2), (1, 3)], down=[(4, 6), (5, 6), (3, 6)]) == {1}
 
 
 def test_stopped_host_is_no_witness():
