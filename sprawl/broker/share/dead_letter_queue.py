@@ -279,8 +279,10 @@ def dead_letter_batches(
     size = _BATCH_OVERHEAD
     for offset in range(letters.first, letters.end):
         original = originals.get(offset, _NOT_COPIED)
-        reasons = [*_headers(origin, letters, offset), *required_headers]
-        letter = Record(0, now_ms, original.key, original.value, [*original.headers, *reasons])
+        own = _headers(origin, letters, offset)
+        copied = [header for header in original.headers if header[0] not in own]
+        reasons = [*own.items(), *required_headers]
+        letter = Record(0, now_ms, original.key, original.value, [*copied, *reasons])
         cost = _size_of(letter)
         if _BATCH_OVERHEAD + cost > max_bytes:
             letter = Record(0, now_ms, None, None, reasons)
@@ -295,7 +297,7 @@ def dead_letter_batches(
         yield batch
 
 
-def _headers(origin: DeadLetterOrigin, letters: DeadLetters, offset: int) -> list[tuple[str, Buffer | None]]:
+def _headers(origin: DeadLetterOrigin, letters: DeadLetters, offset: int) -> dict[str, Buffer | None]:
     values = {
         "topic": origin.topic,
         "partition": origin.partition,
@@ -304,7 +306,7 @@ def _headers(origin: DeadLetterOrigin, letters: DeadLetters, offset: int) -> lis
         "delivery.count": letters.deliveries,
         "message": letters.reason,
     }
-    return [(f"__dlq.errors.{name}", str(value).encode()) for name, value in values.items()]
+    return {f"__dlq.errors.{name}": str(value).encode() for name, value in values.items()}
 
 
 def _size_of(record: Record) -> int:

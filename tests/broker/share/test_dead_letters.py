@@ -46,6 +46,14 @@ def test_a_topic_that_allows_it_is_a_dead_letter_queue() -> None:
     check_queue("g", "dlq.orders", "dlq.", ALLOWED)
 
 
+def test_letter_replaces_the_origin_headers_of_its_record() -> None:
+    original = Record(5, 0, b"k", b"v", [("trace", b"1"), ("__dlq.errors.group", b"earlier")])
+    (batch,) = dead_letter_batches(ORIGIN, LETTERS, {5: original}, 9, 10**6)
+
+    assert batch[0].headers[0] == ("trace", b"1")
+    assert [value for name, value in batch[0].headers if name == "__dlq.errors.group"] == [b"g"]
+
+
 def test_letters_say_where_a_record_is_and_why_it_failed() -> None:
     (batch,) = dead_letter_batches(ORIGIN, LETTERS, {6: Record(6, 0, b"k", b"v")}, 9, 10**6)
 
