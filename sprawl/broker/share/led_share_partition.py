@@ -240,6 +240,7 @@ class LedSharePartition:
         for timer in (self._timer, self._retry, self._start_timer):
             if timer is not None:
                 timer.cancel()
+        self._start_timer = None
         if self.reader is not None:
             self.reader.stop()
 
