@@ -664,7 +664,8 @@ class BrokerConfig(
     @property
     def is_local_only(self) -> bool:
         """True if no other host can reach a Kafka or HTTP listener."""
-        return all(is_loopback(listener.host) for listener in (*self.all_endpoints, *self.http_listeners))
+        hosts = [endpoint.host for endpoint in self.all_endpoints] + [http.host for http in self.http_listeners]
+        return all(map(is_loopback, hosts))
 
     def require_authorizer(self) -> None:
         """Rejects a missing authorizer setting in a cluster that has ACLs. Raises `ConfigError`.

@@ -195,7 +195,8 @@ class _DamagedBatch:
         self.claimed_end = position + size_at(header, 0)
         self.has_magic = header[_MAGIC_POSITION] == MAGIC
         self.is_plausible = scanner.is_plausible(header, 0)
-        base_offset, self._stored_crc, last_offset_delta = _HEADER_FIELDS.unpack_from(header)
+        base_offset, stored_crc, last_offset_delta = _HEADER_FIELDS.unpack_from(header)
+        self._stored_crc: int = stored_crc
         self._next_offset = base_offset + last_offset_delta + 1
         self._crc = 0
         self._crc_end = position + CRC_FROM
