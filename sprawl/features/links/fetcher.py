@@ -50,7 +50,7 @@ from sprawl.features.links.mirror_steps import (
 from sprawl.features.links.old_formats import converted, has_old_format
 from sprawl.features.links.rate import LinkRate
 from sprawl.features.links.source import SourceCluster
-from sprawl.features.links.staleness import LOST_SUCCESSORS, MirrorProgress, why_stale
+from sprawl.features.links.staleness import LOST_SUCCESSORS, MirrorFreshness, why_stale
 from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.messages import (
@@ -116,12 +116,12 @@ class MirrorPartition:
     """Reason why the latest records could not be appended."""
     arrivals: Arrivals = field(default_factory=Arrivals)
     """Records that arrived at the source while this broker was mirroring it."""
-    progress: MirrorProgress = field(init=False)
+    progress: MirrorFreshness = field(init=False)
     behind_since: float | None = None
     """Time since which the mirror has been lagging, as of the last check."""
 
     def __post_init__(self) -> None:
-        self.progress = MirrorProgress(self.partition.log)
+        self.progress = MirrorFreshness(self.partition.log)
 
     @property
     def last_fetched_epoch(self) -> int:

@@ -20,7 +20,7 @@ LOST_SUCCESSORS: Final = (
 already has."""
 
 
-class MirrorProgress:
+class MirrorFreshness:
     """Tracks how recent a mirror partition is, by this broker's clock."""
 
     def __init__(self, log: Log) -> None:
@@ -43,7 +43,7 @@ class MirrorProgress:
             self._awaited = source_end, now_ms
 
 
-async def why_stale(partition: Partition, records: memoryview, progress: MirrorProgress, now_ms: int) -> str | None:
+async def why_stale(partition: Partition, records: memoryview, progress: MirrorFreshness, now_ms: int) -> str | None:
     """Returns the reason why a mirror is stale once it has these records; None if it is not.
 
     Producers' timestamps may be in the future, so they count only if the log was also written recently, before this

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.features.links.staleness import MirrorProgress, why_stale
+from sprawl.features.links.staleness import MirrorFreshness, why_stale
 from sprawl_protocol.batches import empty_batch
 from tests.broker.partitions.building import partition, send
 
@@ -17,7 +17,7 @@ DAY_MS = 86_400_000
 async def test_mirror_that_never_catches_up_is_stale_only_if_it_lags_far(tmp_path: Path, lag_days, is_stale) -> None:
     """The source gets one record per day."""
     async with partition(tmp_path, cleanup_policy="compact", delete_retention_ms=str(3 * DAY_MS)) as mirror:
-        progress = MirrorProgress(mirror.log)
+        progress = MirrorFreshness(mirror.log)
         for day in range(1, 21):
             send(mirror)
             now_ms = progress.inherited_ms + day * DAY_MS
