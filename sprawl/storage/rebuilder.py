@@ -65,6 +65,7 @@ class LogRebuilder:
             lost_from=former.start if former.lost_from is None and has_lost_start else former.lost_from,
             accepted_loss=self._accepted_loss(),
             expired_until=self._expired_until(),
+            epochs=(),
         )
         """The bounds of the new log."""
 

@@ -44,6 +44,18 @@ def test_replicas_that_lack_different_segments_repair_each_other():
     play(steps)
 
 
+def test_recorded_epochs_prove_the_records_of_other_replicas_without_any_index():
+    async def steps(scene):
+        await stop_and_delete(scene, {2: (0, 2), 3: (1,)})
+        scene.disk(1).delete(FOLDER)
+        for node in (1, 2, 3):
+            scene.disk(node).delete(f"{DIRECTORY}/{INDEX_DIRECTORY}")
+        await scene.start(1, 2, 3)
+        await scene.check_complete()
+
+    play(steps)
+
+
 def test_accepted_loss_is_exactly_what_no_replica_has():
     async def steps(scene):
         bases = await stop_and_delete(scene, {2: (1, 2), 3: (1, 3)})
@@ -348,6 +360,15 @@ PLANTED_BUGS = [
             "missing = [range(gap.start, gap.start + 1) for gap in self.missing[:1]]",
         ),
         test_accepted_loss_is_exactly_what_no_replica_has,
+    ),
+    (
+        Mutant(
+            "the bounds have no epochs",
+            "sprawl.storage.log.bounds:RecordedBounds._epochs_before",
+            "return epochs.before(end)[-_MAX_EPOCHS:]",
+            "return ()",
+        ),
+        test_recorded_epochs_prove_the_records_of_other_replicas_without_any_index,
     ),
     (
         Mutant("the bucket is not asked", f"{COLLECTOR}._read_bucket", "in survey.missing:", "in ():"),

@@ -24,7 +24,7 @@ class CopyListing(Struct, frozen=True):
     """Its path within the partition's directory; empty for that directory itself."""
     segments: tuple[SegmentVersion, ...] = ()
     epochs: tuple[tuple[int, int], ...] = ()
-    """Each leader epoch with its start offset, also for damaged records if the index has survived."""
+    """Each leader epoch with its start offset, also for damaged records if the index or the log bounds have it."""
     high_watermark: int = 0
     end: int = 0
     """The offset up to which `epochs` is complete."""

@@ -74,6 +74,11 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The leader epoch in which this follower has last compared `accepted_loss` with its leader's."""
     expired_until: int = 0
     """End of the last tombstone or marker that compaction has removed, here or in a leader that this log has copied."""
+    epochs: tuple[tuple[int, int], ...] = ()
+    """The newest leader epochs below `end`, each with its start offset.
+
+    If the segments and the index are lost, they prove which records of other replicas belong to this log.
+    """
 
     @property
     def local_start(self) -> int:

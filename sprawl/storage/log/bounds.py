@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from sprawl.base.contract.replica_loss import AcceptedLoss
@@ -9,6 +11,9 @@ from sprawl.storage.files.log_bounds import BoundsFile, LogBounds, TierEnd
 from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.log_core import LogCore
 from sprawl.storage.log.syncing import LogSync
+
+_MAX_EPOCHS: Final = 8
+"""Each write encodes the bounds of all logs. The index has the earlier epochs."""
 
 
 class RecordedBounds:
@@ -31,7 +36,7 @@ class RecordedBounds:
         log = self._log
         end = self._flusher.synced_offset
         if end > self.current.end and log.is_steady():
-            self._put(replace(self.current, end=end))
+            self._put(replace(self.current, end=end, epochs=self._epochs_before(end)))
         in_segments = self._sync.stable_offset
         if in_segments > self.current.in_segments and log.is_steady():
             self._put(replace(self.current, in_segments=in_segments))
@@ -42,7 +47,7 @@ class RecordedBounds:
 
     def seal(self, end: int) -> None:
         """Records, with the next write of the bounds, that the log is being closed cleanly."""
-        self._put(replace(self.current, end=end, in_segments=end, is_sealed=True))
+        self._put(replace(self.current, end=end, in_segments=end, is_sealed=True, epochs=self._epochs_before(end)))
 
     def record_check(self, leader_epoch: int, accepted_loss: AcceptedLoss | None) -> None:
         """Records, with the next write of the bounds, that the log has no records that its leader has given up."""
@@ -71,7 +76,8 @@ class RecordedBounds:
             await self._store(replace(self.current, tier_end=tier_end))
 
     async def begin_reset(self, offset: int, start: int) -> None:
-        await self._store(replace(self._ending_by(offset, offset), start=start, end=offset, is_resetting=True))
+        emptied = replace(self._ending_by(offset, offset), start=start, end=offset, epochs=())
+        await self._store(replace(emptied, is_resetting=True))
 
     async def finish_reset(self) -> None:
         await self._store(replace(self.current, is_resetting=False))
@@ -84,7 +90,15 @@ class RecordedBounds:
             end=min(bounds.end, end),
             in_segments=min(bounds.in_segments, end),
             is_sealed=False,
+            epochs=tuple(entry for entry in bounds.epochs if entry[1] < end),
         )
+
+    def _epochs_before(self, end: int) -> tuple[tuple[int, int], ...]:
+        recorded = self.current.epochs
+        epochs = self._log.epochs
+        if recorded and recorded[-1][0] == epochs.epoch_of(end - 1):
+            return recorded
+        return epochs.before(end)[-_MAX_EPOCHS:]
 
     def _put(self, bounds: LogBounds) -> None:
         self.current = bounds

@@ -65,6 +65,14 @@ class LogDamage:
             epochs = LeaderEpochs(stored[0].epochs)
             end = stored[0].offset
 
+        bounds = self._bounds.current
+        if log.was_opened_damaged and bounds.epochs and bounds.end >= end:
+            first_epoch, first_offset = bounds.epochs[0]
+            earlier = [entry for entry in epochs.before(min(first_offset, end)) if entry[0] <= first_epoch]
+            if first_offset <= end or not earlier:  # otherwise the epochs in between are unknown
+                epochs = LeaderEpochs([*earlier, *bounds.epochs])
+                end = bounds.end
+
         stored_end, stored_epoch = log.index.high_watermark()
         committed = min(stored_end, end) if epochs.epoch_of(min(stored_end, end) - 1) == stored_epoch else 0
         return CopyListing(
@@ -72,7 +80,7 @@ class LogDamage:
             high_watermark=max(log.high_watermark, committed),
             end=end,
             is_end_known=not log.was_opened_damaged,
-            was_compacted=self._bounds.current.was_compacted,
+            was_compacted=bounds.was_compacted,
         )
 
     def describe_offsets(self) -> str:

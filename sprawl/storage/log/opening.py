@@ -85,7 +85,7 @@ class LogOpening:
 
         # Records below the start may be missing, because they were deleted before they were written or synced.
         recovered.close()
-        bounds = await self._reset(replace(bounds, first_segment=bounds.start, end=bounds.start))
+        bounds = await self._reset(replace(bounds, first_segment=bounds.start, end=bounds.start, epochs=()))
         return await self._recover(bounds), bounds
 
     async def _finish_rebuild(self, bounds: LogBounds) -> LogBounds:
