@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -52,6 +52,11 @@ _MIN_TRANSACTION_INTERVAL: Final = 0.05
 """Minimum seconds between transactions, so that records due in quick succession share one."""
 _FREE_SECONDS: Final = 60.0
 """Seconds between two deletions of copied records."""
+_KEPT_BACKUP_AGES: Final = 4
+"""Multiple of the backup's age for which a tiered topic keeps its copied records.
+
+A restore rewinds the copier, and aborts its later copies. Open transactions and a slow store make it rewind further.
+"""
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
 _RECHECK_SECONDS: Final = 30.0
 """The maximum sleep, because the wall clock may jump."""
@@ -76,6 +81,7 @@ class DelayCopier:
         source: Callable[[], TopicImage],
         open_index: Callable[[bool], Awaitable[DelayIndex]],
         runtime: Runtime,
+        backup_age_seconds: float,
     ) -> None:
         """Creates the copier for one partition.
 
@@ -95,6 +101,9 @@ class DelayCopier:
         self._is_stopped = False
         self._freed = runtime.clock.monotonic()
         """Time of the last check for delivered records to delete."""
+        self._kept_seconds = _KEPT_BACKUP_AGES * backup_age_seconds
+        self._earlier_starts: deque[tuple[float, int]] = deque()
+        """Each check's time and first waiting offset, until the records before that offset are deleted."""
         self._reported_loss = -1
         self._move_until = 0
         """Waiting records before this offset are being appended again at the end of the log."""
@@ -433,8 +442,14 @@ class DelayCopier:
             old_ms = clock.wall_ms() - _MOVED_AFTER_MS
             closed = [segment.next_offset for segment in log.segments.all[:-1] if segment.modified_ms < old_ms]
             self._move_until = max(filter(plan.is_sparse, (log.local_start_offset, *closed)), default=0)
-        if plan.start() > log.log_start_offset:
-            self._log_start = partition.delete_records(plan.start())
+
+        self._earlier_starts.append((self._freed, plan.start()))
+        cutoff = self._freed - (self._kept_seconds if partition.config.remote_storage_enable else 0)
+        start = 0
+        while self._earlier_starts and self._earlier_starts[0][0] <= cutoff:
+            start = min(self._earlier_starts.popleft()[1], plan.start())
+        if start > log.log_start_offset:
+            self._log_start = partition.delete_records(start)
 
 
 def _max_bytes(*topics: TopicConfig) -> int:

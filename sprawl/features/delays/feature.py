@@ -95,5 +95,6 @@ class DelaysFeature(OptionalFeature):
             node.settings.log_config,
             self._changed,
             node.logs.repairs,
+            max(node.config.sprawl_tier_backup_age_ms, 0) / 1000,
         )
         await self.service.run()

@@ -59,6 +59,7 @@ class DelayService:
         topic_config: Callable[[MetadataImage, str], TopicConfig],
         changed: asyncio.Event,
         repairs: FileRepairs,
+        backup_age_seconds: float,
     ) -> None:
         """Creates the service. `path` is the location of its key-value store, which `remove_store` deletes."""
         self._runtime = runtime
@@ -72,6 +73,7 @@ class DelayService:
         self._changed = changed
         """Set after each metadata change, and when the store is damaged."""
         self._repairs = repairs
+        self._backup_age_seconds = backup_age_seconds
         self._store_damage = ""
         self._rebuilt: asyncio.Event | None = None
         """Exists while an erasure waits for `_discard_index` to begin."""
@@ -224,6 +226,7 @@ class DelayService:
             lambda: self._image.topics_by_id[led.topic_id],
             open_index,
             self._runtime,
+            self._backup_age_seconds,
         )
 
     async def _opened(self) -> KeyValueStore:
