@@ -116,12 +116,13 @@ class Healing:
         weight: float = 1.0,
         own_replicas: Callable[[str], int] = lambda _: OWN_REPLICAS,
         min_in_sync: int = 1,
+        configured_topics: Collection[str] = (),
     ) -> None:
         """Configures healing for one controller term.
 
         `grace` and `step` are in seconds, and `at_once` limits concurrent reassignments. `weight` is the default for
         brokers without a configured weight. `own_replicas` maps an internal topic's name to its replication factor.
-        `min_in_sync` is the default of `min.insync.replicas`.
+        `min_in_sync` is the default of `min.insync.replicas`, and `configured_topics` have a broker setting for it.
         """
         self._host_of = host_of
         self._grace = grace
@@ -130,6 +131,7 @@ class Healing:
         self._weight = weight
         self._own_replicas = own_replicas
         self._min_in_sync = min_in_sync
+        self._configured_topics = configured_topics
         self._away: dict[int, float] = {}
         """Time since which this controller has seen a node fenced."""
         self._settled: MetadataImage | None = None
@@ -207,7 +209,7 @@ class Healing:
         for topic in image.topics.values():
             if topic.is_own:
                 present = text_of(topic_settings(image, topic.name).min_insync_replicas)
-                wanted = min_in_sync(topic, present, default)
+                wanted = min_in_sync(topic, present, default, self._configured_topics)
                 if wanted != present:
                     yield SetMinInSync(topic.name, wanted)
 

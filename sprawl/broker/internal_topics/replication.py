@@ -34,6 +34,14 @@ def own_replicas(config: BrokerConfig, topic: str) -> int:
     return configured.get(topic, OWN_REPLICAS)
 
 
+def topics_with_configured_min_isr(config: BrokerConfig) -> frozenset[str]:
+    settings = {
+        "__transaction_state": "transaction.state.log.min.isr",
+        "__share_group_state": "share.coordinator.state.topic.min.isr",
+    }
+    return frozenset(topic for topic, setting in settings.items() if setting in config.given)
+
+
 def fit_replicas(
     topics: Iterable[TopicImage], nodes: Sequence[Candidate], active: Collection[int], wanted: Callable[[str], int]
 ) -> Iterator[ReplicaMove]:
@@ -67,13 +75,13 @@ def fit_replicas(
                     )
 
 
-def min_in_sync(topic: TopicImage, present: str | None, default: int) -> str | None:
+def min_in_sync(topic: TopicImage, present: str | None, default: int, configured: Collection[str]) -> str | None:
     """Returns the `min.insync.replicas` that an internal topic should have; None for the broker's `default`.
 
     The value is raised only while every replica is in sync, so that the topic keeps accepting records. A value set by
-    an operator stays.
+    an operator stays, also for the `configured` topics, whose value is that of a broker setting.
     """
-    if present not in (None, _OF_WIDE):
+    if present is not None and (present != _OF_WIDE or topic.name in configured):
         return present
     if any(len(Copying.of(partition).target) < _WIDE for partition in topic.partitions):
         return None

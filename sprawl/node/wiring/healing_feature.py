@@ -10,7 +10,7 @@ from sprawl.base.contract.topics import GROW_TOPICS
 from sprawl.broker.healing.growth_orders import GrowthOrders
 from sprawl.broker.healing.healing import Healing
 from sprawl.broker.healing.healing_service import HealingService
-from sprawl.broker.internal_topics.replication import own_replicas
+from sprawl.broker.internal_topics.replication import own_replicas, topics_with_configured_min_isr
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.metadata_feature import MetadataFeature
@@ -34,6 +34,7 @@ class HealingFeature(NodeFeature):
             weight=config.sprawl_weight,
             own_replicas=partial(own_replicas, config),
             min_in_sync=config.min_insync_replicas,
+            configured_topics=topics_with_configured_min_isr(config),
         )
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:

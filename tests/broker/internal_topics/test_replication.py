@@ -8,9 +8,10 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import MIN_IN_SYNC
 from sprawl.broker.healing.healing import MovePartition, SetMinInSync
-from sprawl.broker.internal_topics.replication import fit_replicas, min_in_sync
+from sprawl.broker.internal_topics.replication import fit_replicas, min_in_sync, topics_with_configured_min_isr
 from sprawl.cluster.controller.brokers import WEIGHT
 from sprawl.cluster.dht.dht import Candidate
 from sprawl.cluster.metadata.image import PartitionImage, TopicImage
@@ -80,7 +81,7 @@ def test_topics_of_users_stay_as_they_were_made(name: str) -> None:
 
 
 def needed(found: TopicImage, present: str | None = None, default: int = 1) -> str | None:
-    return min_in_sync(found, present, default)
+    return min_in_sync(found, present, default, ())
 
 
 def test_two_of_three_replicas_must_be_in_sync_once_all_are() -> None:
@@ -95,6 +96,12 @@ def test_with_fewer_replicas_one_node_may_be_away() -> None:
     assert needed(topic(whole(0, (1, 2, 3)), whole(1, (1, 2))), present="2") is None
     leaving = replace(whole(0, (1, 2, 3)), removing_replicas=(3,))
     assert needed(topic(leaving), present="2") is None
+
+
+@pytest.mark.parametrize(("settings", "expected"), [({}, None), ({"transaction.state.log.min.isr": "2"}, "2")])
+def test_configured_minimum_of_two_also_applies_to_two_replicas(settings: dict[str, str], expected: str | None) -> None:
+    state = replace(topic(whole(0, (1, 2))), name="__transaction_state")
+    assert min_in_sync(state, "2", 1, topics_with_configured_min_isr(BrokerConfig.of(settings))) == expected
 
 
 @pytest.mark.parametrize("chosen", ["1", "3"])
