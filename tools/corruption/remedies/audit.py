@@ -76,12 +76,12 @@ class SurvivorAudit:
             survivors = self._survivors[name]
             start = await self._client.start_offset(*split_name(name))
             consumed = await self._client.read(*split_name(name))
+            lost = survivors.lost(consumed)
             if split_name(name)[0] not in self._ignored:
                 self.faults += survivors.faults(consumed, start, has_other_writers=has_other_writers(name))
                 self.faults += survivors.destruction_faults(consumed, copies)
+                self.lost_records += len(lost)
 
-            lost = survivors.lost(consumed)
-            self.lost_records += len(lost)
             end = await self._client.end_offset(*split_name(name))
             if split_name(name)[0] in (SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC):  # their coordinators rewrite keys
                 lost |= survivors.given_up()
