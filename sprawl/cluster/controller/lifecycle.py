@@ -19,6 +19,7 @@ import asyncio
 import logging
 import math
 from asyncio.tasks import sleep
+from collections import Counter
 from contextlib import suppress
 from typing import Final, Protocol
 
@@ -102,16 +103,19 @@ class BrokerLifecycle:
     async def register(self) -> None:
         """Registers the broker, and waits until its own image has the registration. Raises `ApiError`.
 
-        If another broker is registered with this ID, it retries for as long as fencing a dead broker would take.
+        If another broker is registered with this ID, it retries for as long as fencing a dead broker would take. It
+        counts each controller's rejections instead of the time, because an election restarts that broker's session,
+        and a pause of the controller extends it.
         """
-        deadline = self._clock.monotonic() + 1.5 * self._times.session
+        max_rejections = 1 + 1.5 * self._times.session / self._times.interval
+        rejections_by_epoch = Counter[int]()
         while True:
             error, reason = await self._register_once()
             if error is ErrorCode.NONE:
                 break
-            if error in _FATAL_ERRORS or (
-                error is ErrorCode.DUPLICATE_BROKER_REGISTRATION and self._clock.monotonic() > deadline
-            ):
+            if error is ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+                rejections_by_epoch[self._quorum.epoch] += 1
+            if error in _FATAL_ERRORS or rejections_by_epoch[self._quorum.epoch] > max_rejections:
                 raise ApiError(error, _REGISTRATION_ERROR_MESSAGES.get(error, reason).format(id=self._registration.id))
             log.info("broker not registered yet, retrying: %s", reason)
             await sleep(self._times.interval)

@@ -1,14 +1,20 @@
-"""A broker's lease: the time after a heartbeat in which no other broker can lead in its place."""
+"""A broker's registration, and its lease: the time after a heartbeat in which no other broker can lead instead."""
 
 from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from uuid import UUID
 
+import pytest
+
+from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.cluster_control import HeartbeatTimes
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
-from sprawl_protocol.messages import BrokerHeartbeatResponse
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import BrokerHeartbeatResponse, BrokerRegistrationResponse
+from tests.api_errors import raises_code
 from tests.broker.groups.fakes import FakeClock, on_virtual_time
 
 TIMES = HeartbeatTimes(interval=0.4, session=9.0)
@@ -109,3 +115,56 @@ async def test_broker_tracks_the_time_since_its_last_controller_contact() -> Non
     await asyncio.sleep(75)
     assert 74 < (lifecycle.seconds_without_controller or 0) < 76
     beating.cancel()
+
+
+class ContestedQuorum:
+    """A quorum whose controller rejects registrations until the session of a broker with the same ID expires."""
+
+    def __init__(self, session: float) -> None:
+        self.epoch = 1
+        self._session = session
+        self._responds_at = asyncio.get_running_loop().time()
+        self._expires_at = self._responds_at + session
+
+    def elect(self) -> None:
+        self.epoch += 1
+        self._expires_at = asyncio.get_running_loop().time() + self._session
+
+    def pause(self) -> None:
+        self._responds_at = asyncio.get_running_loop().time() + 4
+        self._expires_at += 4
+
+    async def ask(self, request: object, **_: object) -> BrokerRegistrationResponse:
+        now = asyncio.get_running_loop().time
+        await asyncio.sleep(self._responds_at - now())
+        error = ErrorCode.DUPLICATE_BROKER_REGISTRATION if now() < self._expires_at else ErrorCode.NONE
+        return BrokerRegistrationResponse(error_code=error, broker_epoch=7)
+
+    async def until(self, condition: object) -> None:
+        pass
+
+
+def lifecycle_in(quorum: ContestedQuorum) -> BrokerLifecycle:
+    registration = BrokerRegistration(1, "cluster", UUID(int=1), listeners=(), directories=(UUID(int=2),))
+    parts: list[Any] = [registration, quorum, quorum, FakeClock(), TIMES, None]
+    return BrokerLifecycle(*parts)
+
+
+@pytest.mark.parametrize("extend_session", [ContestedQuorum.elect, ContestedQuorum.pause])
+@on_virtual_time
+async def test_broker_with_a_new_disk_outlasts_the_extended_session_of_its_predecessor(extend_session) -> None:
+    quorum = ContestedQuorum(TIMES.session)
+    lifecycle = lifecycle_in(quorum)
+    registering = asyncio.create_task(lifecycle.register())
+    for _ in range(2):
+        await asyncio.sleep(0.6 * TIMES.session)
+        extend_session(quorum)
+    await registering
+    assert lifecycle.epoch == 7
+
+
+@on_virtual_time
+async def test_broker_gives_up_if_another_broker_keeps_its_id() -> None:
+    with raises_code(ErrorCode.DUPLICATE_BROKER_REGISTRATION):
+        async with asyncio.timeout(2 * TIMES.session):
+            await lifecycle_in(ContestedQuorum(session=3600)).register()
