@@ -11,6 +11,7 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 from uuid import UUID
 
@@ -22,6 +23,9 @@ from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.storage.files.epochs import LeaderEpochs
+from sprawl.storage.files.intact_runs import scan_segment
+from sprawl.storage.files.segment import base_offsets_in, file_name
+from sprawl.storage.log.log import Log
 from sprawl.tiers.bucket.fence import BucketFence
 from sprawl.tiers.catalog.catalog import Catalog
 from sprawl.tiers.catalog.catalogs import Catalogs
@@ -81,8 +85,7 @@ class TierResumer:
         partition = self._partitions().find_by_id(topic_id, index)
         if partition is None:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the replica is not open")
-        is_tiered = partition.config.remote_storage_enable or self._catalogs[topic_id, index].length
-        if not is_tiered or partition.log.damaged is not None:  # the repair of a damaged log reads the tier itself
+        if not (partition.config.remote_storage_enable or self._catalogs[topic_id, index].length):
             return
 
         async with asyncio.timeout_at(deadline):
@@ -92,13 +95,13 @@ class TierResumer:
                 async with asyncio.timeout(_REMOTE_SECONDS / 2):
                     await self._announce_last_uploads(partition)
             except (ApiError, StoreError, TimeoutError) as problem:
-                if _is_ahead(self._catalogs[topic_id, index], partition):
+                if await self._needs_restart(self._catalogs[topic_id, index], partition):
                     raise
                 log.warning("%s: cannot check the bucket for unrecorded uploads: %r", partition, problem)
 
             await self._claim(partition, leader_epoch)
             catalog = self._catalogs[topic_id, index]
-            if catalog.is_abandoned(self._fence.segment_tag) or not _is_ahead(catalog, partition):
+            if catalog.is_abandoned(self._fence.segment_tag) or not await self._needs_restart(catalog, partition):
                 return
             await self._fence.opened.wait()
             resume_point = await self._remote_log(topic_id, index).beginning()
@@ -117,6 +120,34 @@ class TierResumer:
                 local_log.log_end_offset,
             )
             await partition.replica.reset_to_tier_end(resume_point, min(start, resume_point.offset))
+
+    async def _needs_restart(self, catalog: Catalog, partition: Partition) -> bool:
+        """Returns True if the tier is ahead. Raises `OSError`.
+
+        Nothing can be exported from a damaged log, so it is left to its repair if the tier lacks any of its records.
+        """
+        local_log = partition.log
+        if local_log.damaged is None:
+            return _is_ahead(catalog, partition)
+
+        listing = local_log.damage.listing()
+        start = max(local_log.log_start_offset, local_log.local_start_offset, catalog.start_offset)
+        end = max(listing.end, local_log.bounds.current.end)
+        if catalog.end_offset <= end or catalog.missing(start, catalog.end_offset):
+            return False
+        diverging_offset = divergence(catalog.epochs(), catalog.end_offset, listing.epochs, start, end)
+        if diverging_offset is not None and diverging_offset < listing.high_watermark:
+            return False
+        return (LeaderEpochs(catalog.epochs()).latest, catalog.end_offset) > await self._last_in_files(local_log)
+
+    async def _last_in_files(self, local_log: Log) -> tuple[int, int]:
+        """Returns the leader epoch and the end offset of the last intact batch, which may be past the recorded end."""
+        files = self._runtime.files
+        for base in reversed(await self._runtime.in_disk_thread(partial(base_offsets_in, files, local_log.directory))):
+            segment = await scan_segment(files, f"{local_log.directory}/{file_name(base)}", None, local_log.volume)
+            if segment.runs:
+                return segment.runs[-1].epoch, segment.runs[-1].end
+        return -1, 0
 
     async def _announce_last_uploads(self, partition: Partition) -> None:
         """Adds the segments that the former leader has uploaded but not recorded, as at the stop of a whole cluster.

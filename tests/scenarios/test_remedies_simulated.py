@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from sprawl.base.contract.replica_loss import ReplicaLoss
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.tiers.catalog.records import RecordKind
 from sprawl_protocol.messages import (
@@ -255,6 +256,52 @@ def test_unclean_election_keeps_an_upload_that_never_reached_the_catalog():
     play(steps, (1,), remote_storage_enable="true")
 
 
+@pytest.mark.parametrize("segment", [1, -1], ids=["closed segment", "newest segment"])
+def test_unclean_election_of_a_damaged_lagging_replica_keeps_the_later_uploads(segment):
+    async def steps(scene):
+        await scene.members[2].stop()
+        await scene.produce(30)
+        end = scene.partition(1).log.log_end_offset
+        await until(lambda: scene.partition(1).unified_log.remote_log.end_offset == end)
+        scene.disk(2).delete(scene.segments(2)[segment])
+        scene.members[1].kill()
+        await scene.start(2)
+        await scene.replace_disk(1)
+        await until(lambda: scene.partition(2).log.damaged is not None)
+
+        await scene.elect_uncleanly(2)
+
+        assert scene.partition(2).log.log_end_offset == end
+        await scene.until_healthy()
+        assert [offset for offset, _ in await read_whole(scene.operator.links, 0, end)] == list(range(end))
+
+    play(steps, (1, 2), remote_storage_enable="true")
+
+
+def test_unclean_election_keeps_the_records_of_a_damaged_replica_after_the_end_of_the_tier():
+    async def steps(scene):
+        first = scene.segments(2)[0]
+        await until(lambda: scene.partition(1).unified_log.remote_log.end_offset == scene.partition(1).high_watermark)
+        scene.tier.begin_outage()
+        await scene.produce(30)
+        end = scene.partition(1).log.log_end_offset
+        await scene.members[2].stop()
+        await scene.members[1].stop()
+        scene.tier.end_outage()
+        for path in (f"{DIRECTORY}/{BOUNDS_DIRECTORY}", f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            scene.disk(2).delete(path)
+        scene.disk(2).names.get(first).data[100] ^= 1  # hides all later segments
+        await scene.start(2)
+        await scene.replace_disk(1)
+        await scene.elect_uncleanly(2)
+        await scene.until_healthy()
+
+        assert scene.partition(2).log.log_end_offset == end
+        assert [offset for offset, _ in await read_whole(scene.operator.links, 0, end)] == list(range(end))
+
+    play(steps, (1, 2), remote_storage_enable="true")
+
+
 @pytest.mark.parametrize("commit", [True, False])
 def test_manifest_has_the_outcome_of_a_transaction_whose_marker_is_lost(commit):
     async def steps(scene):
@@ -395,6 +442,15 @@ PLANTED_BUGS = [
             "pass",
         ),
         test_unclean_election_keeps_an_upload_that_never_reached_the_catalog,
+    ),
+    (
+        Mutant(
+            "an election trusts the recorded end of a damaged log",
+            "sprawl.tiers.resumption:TierResumer._needs_restart",
+            "await self._last_in_files(local_log)",
+            "(-1, 0)",
+        ),
+        test_unclean_election_keeps_the_records_of_a_damaged_replica_after_the_end_of_the_tier,
     ),
     (
         Mutant("only the own index is asked", f"{COLLECTOR}._transaction_outcomes", ", *online]", "]"),
