@@ -367,6 +367,25 @@ def test_transaction_whose_marker_was_lost_with_the_disk_does_not_block_consumer
     play(steps, (1,), remote_storage_enable="true")
 
 
+def test_follower_that_starts_at_the_end_of_the_tier_awaits_no_lost_marker():
+    async def steps(scene):
+        await scene.members[2].stop()
+        writer = await scene.begin_transaction(bytes(920))  # leaves no room for the marker in its segment
+        partition = scene.partition(1)
+        marker = partition.log.log_end_offset
+        await writer.end(commit=True)
+        await until(lambda: partition.unified_log.remote_log.end_offset == marker)
+        scene.members[1].kill()
+        await scene.start(2)
+        await scene.replace_disk(1)
+        await scene.elect_uncleanly(2)
+        await scene.until_healthy()
+
+        assert [scene.partition(node).last_stable_offset for node in (1, 2)] == [marker, marker]
+
+    play(steps, (1, 2), remote_storage_enable="true")
+
+
 def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
     async def steps(scene):
         for node in (1, 2, 3):

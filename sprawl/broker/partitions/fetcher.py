@@ -427,6 +427,10 @@ class ReplicaFetcher:
                 f"waiting until the cluster's bucket has the records from offset {start} onward",
             )
 
+        if all(epoch < partition.replica.unclean_epoch for epoch, _ in beginning.epochs):
+            # The leader may lack their markers. They have ended, and the tier lists those that were aborted.
+            beginning.producers.end_open_transactions()
+
         log.info(
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
         )
