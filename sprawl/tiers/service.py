@@ -315,6 +315,8 @@ class TierService:
         risks = [store_risk(problem)] if problem else [] if auditor is None else [*auditor.risks]
         if self._gap_repair is not None:
             risks += self._gap_repair.risks
+        if self._archivers is not None:
+            risks += self._archivers.risks
         if unrepairable := self.damages.unrepairable():
             cause = f"the repair from replicas has failed: {some_names([damage.reason for damage in unrepairable])}"
             risks.append(BackupRisk(cause, Trouble.CHECKSUM.next_step(self._store.description)))

@@ -4,7 +4,9 @@ import asyncio
 
 import pytest
 
+from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.base.contract.replica_loss import ReplicaLoss
+from sprawl.base.contract.tiers import DIVERGENCE_STEP
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.tiers.catalog.records import RecordKind
@@ -384,6 +386,23 @@ def test_follower_that_starts_at_the_end_of_the_tier_awaits_no_lost_marker():
         assert [scene.partition(node).last_stable_offset for node in (1, 2)] == [marker, marker]
 
     play(steps, (1, 2), remote_storage_enable="true")
+
+
+def test_tier_with_records_that_the_leader_lacks_is_reported_until_the_loss_is_accepted():
+    async def steps(scene):
+        await until(lambda: scene.partition(1).unified_log.remote_log.end_offset == scene.partition(1).high_watermark)
+        await scene.members[1].stop()
+        for path in (*scene.segments(1)[1:], f"{DIRECTORY}/{BOUNDS_DIRECTORY}", f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            scene.disk(1).delete(path)
+        await scene.start(1)
+
+        tier = scene.members[1].node.services.tiers.service
+        await until(lambda: [risk.step for risk in tier.report.risks] == [DIVERGENCE_STEP])
+        leader = scene.partition(1)
+        await scene.set(ACCEPTED_LOSS, accepted_loss_text(leader.topic_id, [leader.leader_epoch]))
+        await until(lambda: not tier.report.risks)
+
+    play(steps, (1,), remote_storage_enable="true")
 
 
 def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():

@@ -27,6 +27,10 @@ class TieredOffsets(Struct, frozen=True):
     only_in_cloud: int | None
 
 
+DIVERGENCE_STEP: Final = (
+    "start a replica that has these records. To discard them instead, run `sprawl-admin topic accept-loss` for the "
+    "partition's topic"
+)
 GAP_STEP: Final = (
     "start the partition's offline replicas, so that its leader can upload the records. To accept the loss instead, "
     "move the partition off lost brokers, and run `sprawl-admin topic accept-loss` for its topic"

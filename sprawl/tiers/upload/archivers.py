@@ -10,7 +10,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from sprawl.base.contract.diagnosis import counted
+from sprawl.base.contract.diagnosis import counted, some_names
+from sprawl.base.contract.loads import BackupRisk
+from sprawl.base.contract.tiers import DIVERGENCE_STEP
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently
 from sprawl.broker.partitions.partition import Partition
@@ -56,6 +58,16 @@ class Archivers:
         """Returns a partition's archiver, or None if this broker does not lead the partition, or is stopping."""
         self._update_archivers()
         return None if self._is_stopping else self._archivers.get(key)
+
+    @property
+    def risks(self) -> list[BackupRisk]:
+        """Reports the intact leaders whose tier has diverged. The doctor has other advice for damaged ones."""
+        disputed = [self._archivers[key].partition for key in self._dependencies.ages.disputed & self._archivers.keys()]
+        names = sorted(str(partition) for partition in disputed if partition.log.damaged is None)
+        if not names:
+            return []
+        cause = f"uploads of {some_names(names, 5)} are suspended: the cloud tier has records that the leader lacks"
+        return [BackupRisk(cause, DIVERGENCE_STEP)]
 
     def _update_archivers(self) -> None:
         """Keeps one archiver for each led partition."""
