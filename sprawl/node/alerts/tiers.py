@@ -98,7 +98,8 @@ def backup_old(watch: WatchedNode) -> Conditions:
 @AlertKind("SprawlBackupAtRisk", Level.WARNING, headline="A restore is at risk", check=DoctorCheck.BACKUP)
 def backup_at_risk(watch: WatchedNode) -> Conditions:
     """An [audit](object-stores.md#audits) has found missing, damaged or archived objects, or a lifecycle rule that
-    will delete some. The alert also fires while the object store fails the broker's startup probe.
+    will delete some. The alert also fires while the object store fails the broker's startup probe, or uploads are
+    suspended because the tier has records that a leader lacks.
 
     If a replica still has the records, the leader uploads them again, and the alert resolves within six minutes.
     Otherwise follow the fix in the alert. The alert then resolves within an hour after you restore the object. If
