@@ -19,7 +19,9 @@ from sprawl_protocol.messages import (
 from tests.scenarios.damage_scene import FOLDER, play, until
 from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import DIRECTORY
+from tools.simulate.links import delete_records, send
 from tools.simulate.planting import Mutant, planted
+from tools.simulate.reading import read_log
 from tools.simulate.transactions import read_committed
 
 pytestmark = pytest.mark.long
@@ -199,6 +201,22 @@ def test_only_replica_takes_its_missing_segments_from_the_bucket(policy):
         await scene.produce(1)
 
     play(steps, (1,), remote_storage_enable="true", cleanup_policy=policy, min_compaction_lag_ms="3600000")
+
+
+def test_bucket_supplies_a_batch_that_starts_before_its_object():
+    async def steps(scene):
+        end = await send(scene.operator.links, 0, scene.world.driver.runtime.clock.wall_ms(), count=3)
+        await delete_records(scene.operator.links, 0, end - 1)
+        await until(lambda: any(f"{end - 1:020d}" in key for key in scene.tier.bucket.objects))
+        await until(lambda: scene.partition(1).unified_log.remote_log.end_offset == end)
+        await scene.stop_in_turn()
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1, 2, 3)
+
+        await until(lambda: (reopened := scene.partition(1)) and reopened.leading and reopened.log.damaged is None)
+        assert list(await read_log(scene.operator.links, TOPIC))[-1] == end - 1
+
+    play(steps, (1,), remote_storage_enable="true")
 
 
 def test_bucket_supplies_the_segments_after_an_object_that_it_has_lost():

@@ -44,13 +44,14 @@ from sprawl.storage.files.log_copies import (
     bucket_copy,
     load_sources,
 )
-from sprawl.storage.files.segment import file_name
+from sprawl.storage.files.segment import base_offsets_in, file_name
 from sprawl.storage.lost_markers import MarkerPlan
 from sprawl.storage.manager import LogManager
 from sprawl.storage.merge import pieces_within
 from sprawl.storage.rebuilder import LogRebuilder
 from sprawl.storage.survey import LogSurvey, LogSurveyor
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader
 
 log_ = logging.getLogger(__name__)
 
@@ -204,8 +205,9 @@ class CopyCollector:
             for gap in survey.missing:
                 for segment in await remote_log.objects_for(gap):
                     path = await self._log.damage.copies.create(bucket_copy(segment))
-                    if not self._files.exists(f"{path}/{file_name(segment.base)}"):
-                        await self._download(segment, partial(remote_log.read_object, segment), path)
+                    if not base_offsets_in(self._files, path):
+                        read = partial(remote_log.read_object, segment)
+                        await self._download(_from_first_batch(segment, await read(0)), read, path)
         except ApiError as problem:
             log_.warning("%s: cannot read missing records from the cloud tier: %s", self.partition, problem)
             return False
@@ -236,6 +238,15 @@ class CopyCollector:
 
 def _online(image: MetadataImage, brokers: Iterable[int]) -> list[int]:
     return [broker for broker in brokers if broker in image.brokers and not image.brokers[broker].fenced]
+
+
+def _from_first_batch(uploaded: SegmentVersion, head: Buffer) -> SegmentVersion:
+    """Returns the segment with its first batch's base offset. After a trim, an object's name is within that batch."""
+    if len(head) < HEADER_SIZE:
+        return uploaded
+    first = BatchHeader(bytes(head[:HEADER_SIZE]))
+    is_within_batch = 0 <= first.base_offset < uploaded.base < first.next_offset
+    return replace(uploaded, base=first.base_offset) if is_within_batch else uploaded
 
 
 def _tier_end(remote_log: RemoteLog, survey: LogSurvey) -> TierEnd | None:
