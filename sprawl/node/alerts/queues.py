@@ -23,7 +23,7 @@ def new_dead_letters(watch: WatchedNode) -> Conditions:
     `sprawl-admin topic letters`, fix the cause, and send them back with `sprawl-admin topic redrive`. The alert ends 15
     minutes after the latest dead letter, or when the broker that wrote it restarts. A redrive does not end it."""
     for letters in watch.services.shares.dead_letters.recent():
-        cause = f"it has written {counted(letters.records, 'record')} to {letters.topic}"
+        cause = f"it has written at least {counted(letters.records, 'record')} to {letters.topic}"
         command = shlex.join(["sprawl-admin", "topic", "letters", letters.topic])
         step = "fix the cause, and redrive those that are not redriven yet"
         yield ActiveCondition(Subject.group(letters.group_id), letters.records, cause, step, command)
