@@ -177,7 +177,8 @@ def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() ->
         assert lost.items() >= {"share-groups": None, "links": ["old"], "deleted-topics": [TOPIC]}.items()
         assert not lost.keys() & {"acls", "users", "quotas", "transactions"}
 
-    run_tiered_cluster(5, story, settings={**RARELY, **KEEPING})
+    authorizer = {"authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    run_tiered_cluster(5, story, settings={**RARELY, **KEEPING, **authorizer})
 
 
 def test_restore_names_what_an_older_backup_lacks() -> None:
