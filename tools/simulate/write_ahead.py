@@ -283,9 +283,12 @@ class _LogDriver:
 
 
 class _LogWorld:
-    def __init__(self, node: SimulatedNode, seed: int, fault_weights: Sequence[int]) -> None:
+    def __init__(
+        self, node: SimulatedNode, seed: int, fault_weights: Sequence[int], ending_weights: Sequence[int]
+    ) -> None:
         self._node = node
         self._fault_weights = fault_weights
+        self._ending_weights = ending_weights
         self._rng = Random(seed)
         node.disk.sync_seconds = (0.0003, self._rng.choice((0.004, 0.04)))
         durabilities = [Durability.FSYNC] * self._rng.randint(2, 5) + [Durability.DISK]
@@ -300,7 +303,7 @@ class _LogWorld:
 
     async def run(self) -> None:
         for _ in range(_RESTARTS):
-            await self._run_until_ending(self._rng.choices(list(_Ending), (1, 2, 5))[0])
+            await self._run_until_ending(self._rng.choices(list(_Ending), self._ending_weights)[0])
         self._node.disk.heal()
         await self._node.run(self._run_process(steps=0))
 
@@ -403,14 +406,16 @@ class _LogWorld:
         await asyncio.gather(*(user.work(20, only_appends=True) for user in users))
 
 
-def simulate(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> Counter[str]:
+def simulate(
+    seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS, ending_weights: Sequence[int] = (1, 2, 5)
+) -> Counter[str]:
     """Returns counts of what happened in the world. Raises `AssertionError` if it breaks an invariant."""
     with (
         patch.object(writing, "LARGE_RUN", _LARGE_RUN),
         patch.object(flusher, "LARGE_RUN", _LARGE_RUN),
         Simulation(seed) as simulation,
     ):
-        world = _LogWorld(simulation.node("broker"), seed, fault_weights)
+        world = _LogWorld(simulation.node("broker"), seed, fault_weights, ending_weights)
         simulation.run(world.run())
         return world.counts
 
@@ -463,15 +468,15 @@ MUTANTS: Final = (
         f"{_WAL}.is_open",
         "<= 4 * self._wal_segment_bytes",
         "< 0",
-        world={"fault_weights": (0, 1, 0, 0)},
+        world={"fault_weights": (0, 1, 0, 0), "ending_weights": (1, 0, 0)},  # a crash would precede the check
     ),
 )
 
 
-def problem_of(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> str:
+def problem_of(seed: int, **weights: Sequence[int]) -> str:
     """Returns the invariant that the world breaks; empty if there is none."""
     try:
-        simulate(seed, fault_weights)
+        simulate(seed, **weights)
     except AssertionError as problem:
         return str(problem)
     return ""
