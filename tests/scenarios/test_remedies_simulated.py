@@ -8,7 +8,7 @@ from sprawl.base.config.topics import ACCEPTED_LOSS, accepted_loss_text
 from sprawl.base.contract.replica_loss import ReplicaLoss
 from sprawl.base.contract.tiers import DIVERGENCE_STEP
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
-from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl.storage.manager import INDEX_DIRECTORY, LogManager
 from sprawl.tiers.catalog.records import RecordKind
 from sprawl_protocol.messages import (
     DeleteTopicsRequest,
@@ -17,6 +17,7 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 from tests.scenarios.damage_scene import FOLDER, play, until
+from tests.storage.conftest import SETTINGS
 from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import DIRECTORY
 from tools.simulate.links import delete_records, send
@@ -429,6 +430,35 @@ def test_folder_that_is_deleted_on_all_running_brokers_loses_nothing():
             scene.disk(node).delete(FOLDER)
         await asyncio.sleep(10)
         await scene.check_complete()
+
+    play(steps)
+
+
+def test_records_after_the_repair_of_a_deleted_folder_survive_a_power_failure():
+    async def steps(scene):
+        log = scene.partition(3).log
+
+        async def begin_unused_generation():
+            await log.generation.void()
+            log.generation.begin_soon()
+            await until(lambda: log.generation.key is not None)
+
+        await scene.members[3].machine.run(begin_unused_generation())
+        scene.disk(3).delete(FOLDER)
+        await until(lambda: log.damaged is not None)
+        await until(lambda: log.damaged is None)
+        await scene.until_healthy()
+        for _ in range(3):
+            end = await send(scene.operator.links, 0, scene.world.driver.runtime.clock.wall_ms())
+
+        scene.members[3].crash()
+        manager = LogManager(scene.members[3].machine.boot(), DIRECTORY, SETTINGS, power_failed=True)
+
+        async def recovered_end():
+            await manager.start()
+            return (await manager.open(log.topic_id, TOPIC, 0, log.config)).log_end_offset
+
+        assert await scene.members[3].machine.run(recovered_end()) == end
 
     play(steps)
 

@@ -132,6 +132,7 @@ class LogDamage:
         return [segment for segment in segments if not self._state.files.exists(segment.file.path)]
 
     def _observe_missing(self, segment: Segment, position: int, problem: str) -> None:
+        self._log.generation.distrust()
         offsets = f"offsets {segment.base_offset} to {segment.next_offset - 1}" if segment.size else "no records"
         self.observe(DamagedError(segment, position, f"the file with {offsets} {problem}"))
 

@@ -73,6 +73,11 @@ class LogGeneration:
             return
         await sleep(_RETRY_SECONDS)
 
+    def distrust(self) -> None:
+        """Ends an unused generation, whose file another program may have deleted. The repair voids a used one."""
+        if not self.has_entries:
+            self.key = None
+
     async def void(self) -> None:
         """Returns once no replay can modify the log's current files. Raises `ApiError`, `OSError`."""
         async with self._lock:
