@@ -66,14 +66,17 @@ class ConsoleCluster:
         [setting] = [row for row in self.get(f"/v1/{resource}/configs") if row["name"] == name]
         return setting["value"], setting["source"]
 
+    def add_quota_and_silence(self) -> None:
+        self.ask("POST", "/v1/quotas", {"entity": {"user": "CN=Ada,O=Shop"}, "limits": {"producer_byte_rate": 1e6}})
+        self.ask("POST", "/v1/alerts/silence", {"name": "SprawlDiskFull", "minutes": 600})
+
     def fill(self, source: str) -> None:
         """Creates one of everything that has a view. `source` is the address of a cluster to mirror."""
         self.ask("POST", "/v1/topics", {"name": "orders", "partitions": 3})
         self.produce("orders", [{"value": {"json": {"total": 105}}, "partition": at % 3} for at in range(30)])
         self.ask("POST", "/v1/users", {"name": GUEST, "password": GUEST, "new": True})
         self.ask("POST", "/v1/acls/grant", {"principal": "User:shop", "write": ["orders"]})
-        self.ask("POST", "/v1/quotas", {"entity": {"user": "CN=Ada,O=Shop"}, "limits": {"producer_byte_rate": 1e6}})
-        self.ask("POST", "/v1/alerts/silence", {"name": "SprawlDiskFull", "minutes": 600})
+        self.add_quota_and_silence()
         until("the registry answers", self._register_schema)
         self.brokers.admin("group", "seek", "billing", "--topic", "orders", "--to-earliest", "--yes")
         self.brokers.admin("share", "seek", "packers", "--topic", "orders", "--to-earliest", "--yes")

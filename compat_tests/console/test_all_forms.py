@@ -335,6 +335,7 @@ def test_quotas_and_silences_are_changed_and_ended(page: Browser, real: ConsoleC
     send(page)
     page.lacks("End the silence")
     assert real.get("/v1/alerts/silences") == []
+    real.add_quota_and_silence()  # other tests share this cluster
 
 
 def test_a_subject_is_trimmed_and_a_known_version_is_not_added_again(page: Browser, real: ConsoleCluster) -> None:
