@@ -5,7 +5,7 @@ its links are broken. The table decides two things, and `node/wiring/link_health
 
 - **Which host to demote.** It has unstable links to at least two running hosts, and to more than any other host has. A
   single link demotes neither end, because either may be the cause. No host is demoted if most links between the others
-  are unstable too, and a second one is never demoted. One unstable link suffices if the host's other links are down,
+  are unstable too, and at most one host is demoted. One unstable link suffices if the host's other links are down,
   because stalls on a congested host may take minutes to end.
 - **Which voter should be the controller**, if one reaches more hosts than the current controller.
 
