@@ -31,6 +31,7 @@ _FAILOVER_MS: Final = 30_000
 _FIRST_COMMIT_MS: Final = 12_000
 """Time for new members to make their first commit, which clients do every 5 s by default."""
 _POLL_SECONDS: Final = 0.25
+_MAYBE_INCOMPLETE: Final = "the offset reset may be incomplete"
 
 
 class PauseOrders(Protocol):
@@ -83,8 +84,10 @@ class GroupControl:
     async def pause(self, options: PauseOptions, seconds: float = RELEASE_SECONDS) -> PauseStatus:
         """Pauses the group, and waits up to `seconds` until it has stopped consuming."""
         status = await self._insist(partial(self._orders.pause, options))
-        deadline_ms = self._cluster.now_ms() + seconds * 1000
-        while not options.plan and status.pause and not status.stands_still and self._cluster.now_ms() < deadline_ms:
+        return status if options.plan else await self._until_stopped(status, self._cluster.now_ms() + seconds * 1000)
+
+    async def _until_stopped(self, status: PauseStatus, deadline_ms: float) -> PauseStatus:
+        while status.pause and not status.stands_still and self._cluster.now_ms() < deadline_ms:
             await sleep(_POLL_SECONDS)
             status = await self._insist(self._orders.status)
         return status
@@ -115,7 +118,7 @@ class GroupControl:
                 PauseOptions(LIVE_SECONDS, "its offsets are being moved", move_id), RELEASE_SECONDS
             )
             must_stand_still(status, outcome)
-            outcome = "the offset reset may be incomplete"
+            outcome = _MAYBE_INCOMPLETE
             result = await work(execute=True, live=self._move)
             outcome = "the offsets were reset"
             return result
@@ -123,8 +126,18 @@ class GroupControl:
             await self._resume_after(move_id, outcome)
 
     async def _move(self, offsets: Mapping[Partition, int | None]) -> None:
+        """Sets the offsets. A failover or a new member rebalances a stopped group again, so this may have to wait."""
         rows = MovedOffsets([MovedOffset(*part, offset) for part, offset in offsets.items()])
-        await self._insist(partial(self._orders.move, rows))
+        deadline_ms = self._cluster.now_ms() + RELEASE_SECONDS * 1000
+        while True:
+            try:
+                await self._insist(partial(self._orders.move, rows))
+                return
+            except ClusterRefusedError as problem:
+                if problem.code is not ErrorCode.NON_EMPTY_GROUP or self._cluster.now_ms() >= deadline_ms:
+                    raise
+            status = await self._insist(self._orders.status)
+            must_stand_still(await self._until_stopped(status, deadline_ms), _MAYBE_INCOMPLETE)
 
     async def _resume_after(self, move_id: str, outcome: str) -> None:
         try:
