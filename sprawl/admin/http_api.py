@@ -11,7 +11,6 @@ import http.client
 import ipaddress
 import json
 import socket
-import ssl
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -21,7 +20,7 @@ from msgspec import ValidationError, convert, to_builtins
 from sprawl.admin.target import Target
 from sprawl.base.config import listeners
 from sprawl.base.config.listeners import is_loopback, split_address
-from sprawl.base.runtime.http_get import basic_authorization
+from sprawl.base.runtime.http_get import basic_authorization, host_trust
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl_protocol.errors import ErrorCode
@@ -118,7 +117,7 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
         raise ClusterRefusedError(f"{address}: expected an HTTP address as host:port or https://host:port.", USAGE)
     if scheme != "https":
         return http.client.HTTPConnection(host, port, timeout=timeout)
-    context = where.tls or ssl.create_default_context()
+    context = where.tls or host_trust()
     return http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
 
 

@@ -28,6 +28,17 @@ def basic_authorization(user: str, password: str) -> str:
     return f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"
 
 
+def host_trust() -> ssl.SSLContext:
+    """Returns a TLS client context that trusts this host's certificate authorities.
+
+    Python's default context also rejects private CAs without a key identifier or key usage, which Java accepts.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_default_certs()
+    return context
+
+
 async def http_request(
     runtime: Runtime,
     method: str,
@@ -47,7 +58,7 @@ async def http_request(
     await import_in_thread(runtime.in_thread, "sprawl.base.runtime.http_exchange")
     from sprawl.base.runtime.http_exchange import exchange
 
-    tls = (tls or await runtime.in_thread(ssl.create_default_context)) if url.scheme == "https" else None
+    tls = (tls or await runtime.in_thread(host_trust)) if url.scheme == "https" else None
     all_headers = [("Host", url.netloc.rpartition("@")[2]), ("User-Agent", USER_AGENT), ("Accept", "application/json")]
     if method != "GET":
         all_headers.append(("Content-Type", content_type))

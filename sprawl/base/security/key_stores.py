@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from sprawl.base.config.named_files import read_file
+from sprawl.base.runtime.http_get import host_trust
 from sprawl.base.runtime.real.files import readable_path
 
 _JAVA: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
@@ -185,7 +186,7 @@ def client_context(given: Mapping[str, str]) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         trust(context, read_trust_store(store, given.get("ssl.truststore.password")))
     else:
-        context = ssl.create_default_context()
+        context = host_trust()
     if store := _store(given, "keystore", "ssl.keystore.key", "ssl.keystore.certificate.chain"):
         password = given.get("ssl.key.password") or given.get("ssl.keystore.password")
         with readable_path(read_key_store(store, password).pem()) as path:

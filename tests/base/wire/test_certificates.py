@@ -184,6 +184,19 @@ def test_client_certificates_are_required_requested_or_ignored(directory: Path) 
             principal(node, own)
 
 
+async def test_client_accepts_a_ca_of_the_host_that_has_no_key_identifier(directory: Path, monkeypatch) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", CA.file(directory / "host.pem"))
+    node = Node(directory)
+    node.replace(CA.sign("broker", "localhost", "127.0.0.1"))
+    assert not await node.refusal()
+    _, client = handshake(node.listener.context, client_context({}))
+    assert client.getpeercert()["subject"] == ((("commonName", "broker"),),)
+
+    monkeypatch.setenv("SSL_CERT_FILE", Authority("Other CA").file(directory / "host.pem"))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(node.listener.context, client_context({}))
+
+
 async def test_truststore_accepts_an_intermediate_ca_without_its_root(directory: Path) -> None:
     issuing = Authority("Issuing CA", CA)
     ann = issuing.sign("ann").pem(directory / "ann.pem")
