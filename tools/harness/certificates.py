@@ -22,6 +22,18 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import NameOID
 
+_SIGNS_CERTIFICATES = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=False,
+    encipher_only=False,
+    decipher_only=False,
+)
+
 
 @dataclass(frozen=True)
 class Signed:
@@ -51,12 +63,18 @@ class Signed:
 
 
 class Authority:
-    def __init__(self, name: str = "Test CA", root: Authority | None = None, *, days: float = 3650) -> None:
-        """`root` signs the certificate; without it, the authority does so itself."""
+    def __init__(
+        self, name: str = "Test CA", root: Authority | None = None, *, days: float = 3650, strict: bool = False
+    ) -> None:
+        """`root` signs the certificate; without it, the authority does so itself.
+
+        With `strict`, its certificates have the extensions that RFC 5280 requires, which many private CAs omit.
+        """
+        self.strict = strict
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.name = named(CN=name)
         signer = root or self
-        self.certificate = _certificate(self.name, signer.name, self.key, signer.key, (), ca=True, days=days)
+        self.certificate = _certificate(self.name, signer, self.key, (), ca=True, days=days)
 
     def sign(
         self,
@@ -71,9 +89,7 @@ class Authority:
         purposes."""
         key = generate_rsa_key(65537, 2048) if rsa else ec.generate_private_key(ec.SECP256R1())
         whole = named(CN=subject) if isinstance(subject, str) else subject
-        return Signed(
-            key, _certificate(whole, self.name, key, self.key, names, ca=False, days=days, age=age, usage=usage)
-        )
+        return Signed(key, _certificate(whole, self, key, names, ca=False, days=days, age=age, usage=usage))
 
     @property
     def pem(self) -> str:
@@ -98,9 +114,8 @@ def named(**parts: str) -> x509.Name:
 
 def _certificate(
     subject: x509.Name,
-    issuer: x509.Name,
+    issuer: Authority,
     key: ec.EllipticCurvePrivateKey | RSAPrivateKey,
-    signer: ec.EllipticCurvePrivateKey,
     names: tuple[str, ...],
     *,
     ca: bool,
@@ -112,7 +127,7 @@ def _certificate(
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .issuer_name(issuer)
+        .issuer_name(issuer.name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - timedelta(days=age))
@@ -123,7 +138,13 @@ def _certificate(
         builder = builder.add_extension(x509.SubjectAlternativeName(list(map(_general_name, names))), critical=False)
     if usage is not None:
         builder = builder.add_extension(usage, critical=False)
-    return builder.sign(signer, SHA256())
+    if issuer.strict:
+        issuer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer.key.public_key())
+        builder = builder.add_extension(issuer_id, critical=False)
+        builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        if ca:
+            builder = builder.add_extension(_SIGNS_CERTIFICATES, critical=True)
+    return builder.sign(issuer.key, SHA256())
 
 
 def _general_name(name: str) -> x509.GeneralName:

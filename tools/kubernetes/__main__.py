@@ -53,7 +53,7 @@ def main(*, trial: str, nodes_per_pod: int, keep: bool, isolated_in: Path | None
 def _run(trial: str, nodes_per_pod: int, directory: Path) -> int:
     os.umask(0o022)
     try:
-        result = TRIALS[trial].run(KubernetesRig(directory), nodes_per_pod)
+        result = TRIALS[trial].run(KubernetesRig(directory, TRIALS[trial].first_version), nodes_per_pod)
     except (RigError, NoHistoryError) as problem:
         print(problem)
         return 1

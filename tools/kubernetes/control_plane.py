@@ -27,7 +27,7 @@ Manifest = dict[str, Any]
 
 
 class ControlPlane:
-    def __init__(self, directory: Path, threads: RigThreads) -> None:
+    def __init__(self, directory: Path, threads: RigThreads, authority: Authority) -> None:
         """Returns once the namespace exists, under the Pod Security level "restricted"."""
         self._logs = directory
         self._state = directory / "control-plane"
@@ -35,7 +35,7 @@ class ControlPlane:
         execute("mount", "-t", "tmpfs", "state", self._state)
         self._token = secrets.token_hex()
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
-        self.authority = Authority("Rig")
+        self.authority = authority
         trusted = self.authority.file(self._state / "ca.pem")
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.load_verify_locations(trusted)

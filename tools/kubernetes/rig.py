@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from tools.harness.certificates import Authority
 from tools.harness.earlier_version import earlier_version
 from tools.kubernetes.containers import build_image
 from tools.kubernetes.control_plane import CORE, NAMESPACE, ControlPlane, Manifest
@@ -27,7 +28,7 @@ _MACHINES: Final = 6
 
 
 class KubernetesRig:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, first_version: str) -> None:
         """Call it only in the namespaces of `run_isolated`, because it changes mounts and routes."""
         self.threads = RigThreads()
         self.pods: dict[str, RigPod] = {}
@@ -37,7 +38,8 @@ class KubernetesRig:
         self.start_delay = 0.0
         self._directory = directory
         self._network = PodNetwork(directory, self.threads)
-        self.api = ControlPlane(directory, self.threads)
+        # An earlier release runs on this Python, which checks certificates more strictly than the one of its image.
+        self.api = ControlPlane(directory, self.threads, Authority("Rig", strict=first_version != CHECKOUT))
         for number in range(_MACHINES):
             self.api.request("POST", "/api/v1/nodes", {"metadata": {"name": f"machine-{number}"}})
         self.threads.start(self._reconcile)
