@@ -389,6 +389,10 @@ class BucketFence:
         if stamp is not None and stamp != known:
             packed = msgspec.json.encode(stamp)
             await self.store.put(STAMPS + stamps.directory_id, packed, if_absent=etag is None, if_match=etag)
+            if etag is None:  # unlike a replacement, this write also succeeds in a store that was mounted meanwhile
+                await self._check_marker()
+                if (await _read_stamp(self.store, stamps.directory_id))[0] != stamp:
+                    raise StoreUnavailable(f"another store was mounted at {self.store.url} during a write")
             stamps.published[self.region.value] = stamp
             self._stamped_at = self._clock.monotonic()
 

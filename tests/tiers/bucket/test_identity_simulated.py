@@ -78,6 +78,36 @@ def test_outdated_copy_of_the_bucket_is_rejected_until_it_is_synchronized_or_acc
     run_tiered_cluster(1, story, settings=SOON)
 
 
+def test_stamp_that_went_to_a_briefly_mounted_store_does_not_outdate_the_bucket():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 80)
+        await asyncio.sleep(10)
+        store, objects = world.tiering(1).fence.store, world.bucket.objects
+        head, put = store.head, store.put
+
+        async def head_of_another_store(key):
+            if key.startswith(STAMPS):
+                store.head, store.put, world.bucket.objects = head, put_and_unmount, {}
+            return await head(key)
+
+        async def put_and_unmount(key, *arguments, **options):
+            result = await put(key, *arguments, **options)
+            if key.startswith(STAMPS):
+                store.put, world.bucket.objects = put, objects
+            return result
+
+        store.head = head_of_another_store
+        world.tiering(1).fence.stamp_soon()
+        for _ in range(3):
+            await write(world, 0, 80)
+            await asyncio.sleep(20)
+        assert (store.head, store.put) == (head, put)
+        assert world.tiering(1).fence.problem is None
+
+    run_tiered_cluster(1, story, settings=SOON)
+
+
 def test_diskless_record_is_not_acknowledged_in_a_store_that_was_just_swapped():
     async def story(world):
         await world.start(configs=DISKLESS)
