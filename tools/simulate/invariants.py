@@ -23,6 +23,7 @@ from __future__ import annotations
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from sprawl.base.config.identity import KeptTwice
@@ -40,7 +41,7 @@ from sprawl.cluster.raft.raft import Role
 from sprawl.storage.files.index import log_id
 from sprawl.storage.log.log import Log
 from sprawl.storage.wal.generation import stored_generations
-from sprawl.storage.wal.write_ahead_frames import WalSegmentName, read_wal_segments
+from sprawl.storage.wal.write_ahead_frames import WalSegmentContents, WalSegmentName, read_wal_segments
 from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl.tiers.diskless.objects import key_of, seal_of
 from sprawl.tiers.diskless.writer import JournalWriter
@@ -523,14 +524,18 @@ def _synced_bytes_with_wal(member: SimulatedMember, log: Log, stable: int) -> in
     """Returns how many bytes of the active segment are synced, in the segment itself or in the write-ahead log."""
     names, wal_path = member.machine.disk.names, f"{DIRECTORY}/{WAL_DIRECTORY}"
     wal_files = names.entries(wal_path) if names.exists(wal_path) else ()
-    wal_segments = [(WalSegmentName.parse(name), names.get(f"{wal_path}/{name}").synced_data()) for name in wal_files]
+    contents = _wal_contents(tuple((name, names.get(f"{wal_path}/{name}").synced_data()) for name in wal_files))
     for generation in stored_generations(member.machine.runtime.files, log.directory):
-        for entry in read_wal_segments(wal_segments, None).entries.get(
-            log_id(log.topic_id, log.partition) + generation, ()
-        ):
+        for entry in contents.entries.get(log_id(log.topic_id, log.partition) + generation, ()):
             if entry.segment == log.segments.active.base_offset and entry.position <= stable:
                 stable = max(stable, entry.position + entry.size)
     return stable
+
+
+@lru_cache(maxsize=8)
+def _wal_contents(files: tuple[tuple[str, bytes], ...]) -> WalSegmentContents:
+    """Parses a node's WAL. Cached, because all partitions of the node share it."""
+    return read_wal_segments([(WalSegmentName.parse(name), data) for name, data in files], None)
 
 
 def _check_failed_syncs_were_rewritten(member: SimulatedMember, log: Log) -> None:
