@@ -1,7 +1,7 @@
 """Makes the voters of the metadata quorum time out together, so that they compete in one epoch.
 
-The leader is killed. All other voters then send pre-votes at once, find no leader, and become candidates. Random faults
-cause this only once in many thousand elections.
+The leader is killed. All other voters then become candidates at once, as if each had received its pre-votes before the
+others' requests. Random faults cause this only once in many thousand elections.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from sprawl.cluster.raft.raft import Role
+from sprawl.cluster.raft.raft import Raft, Role
 from sprawl.cluster.raft.replica import QuorumReplica
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
@@ -49,7 +49,7 @@ class Rivals:
         leader.kill()
         for member, replica in voters.values():
             if member is not leader:
-                member.machine.run(_expire_election_timer(replica))
+                member.machine.run(_become_candidate(replica))
         await asyncio.sleep(length)
         self._start(leader)
         return True
@@ -63,6 +63,8 @@ def _voter_replica(member: SimulatedMember) -> QuorumReplica | None:
     return replica if replica.started and not replica._stopped and replica.raft.is_voter else None
 
 
-async def _expire_election_timer(replica: QuorumReplica) -> None:
+async def _become_candidate(replica: QuorumReplica) -> None:
     replica.raft.deadline = 0.0
     replica._tick()
+    if replica.raft.role is Role.PROSPECTIVE:
+        replica.decide(Raft._become_candidate)

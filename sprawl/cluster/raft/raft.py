@@ -253,7 +253,10 @@ class Raft:
         up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)
         self._must_campaign = self._must_campaign or not up_to_date
         if pre_vote:
-            # A voter with a live leader rejects the pre-vote. Its own state does not change.
+            if up_to_date and self.role is Role.PROSPECTIVE and candidate.node_id < self.me.node_id:
+                # Followers lose their leader at the same time, and would split the vote if both went on.
+                self._become_unattached(self.epoch, now)
+            # A voter with a live leader rejects the pre-vote.
             has_live_leader = self.role is Role.LEADER or (self.role is Role.FOLLOWER and self._has_fetched)
             return self._vote_decision(ErrorCode.NONE, up_to_date and not has_live_leader)
 

@@ -36,6 +36,20 @@ def test_a_dead_leader_is_replaced_within_two_fetch_timeouts() -> None:
     assert world.leader() != old
 
 
+def test_followers_that_time_out_together_do_not_split_the_vote() -> None:
+    world = World(3)
+    world.settle(5)
+    epoch = world.replicas[world.leader()].raft.epoch
+    world.crash(world.leader())
+    world.now += 2
+    for node in world.up:
+        world.replicas[node].raft.tick(world.now)
+        world.carry_out(node)
+    while world.network:
+        world.deliver(0)
+    assert world.replicas[world.leader()].raft.epoch == epoch + 1
+
+
 def test_a_leader_that_resigned_lets_slow_successors_stand_first() -> None:
     world = World(3)
     world.settle(5)
