@@ -11,8 +11,8 @@ from tools.simulate.planting import Mutant
 _PROOF: Final = "sprawl.broker.partitions.leader_proof:LeaderProof"
 _TASKS: Final = {**SMALL, "workloads": ("records", "streams"), "partitions": 4}
 _SHARES: Final = {**SMALL, "workloads": ("records", "share-group"), "partitions": 2}
-_LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
-"""Lasts until a new leader is ahead of the former one, which clients can still reach."""
+_LONG_SPLITS: Final = tuple(SimulatedFault(at, 25.0, FaultKind.SPLIT, salt) for at, salt in ((8, 1), (43, 2), (78, 4)))
+"""Each isolates another node until a new leader is ahead of the former one, which clients can still reach."""
 
 MUTANTS: Final = (
     Mutant(
@@ -82,7 +82,7 @@ MUTANTS: Final = (
         "replica.was_leader_at(self._arrived)",
         "True",
         kinds=(FaultKind.SPLIT,),
-        world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
+        world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": _LONG_SPLITS, "seconds": 105},
         also=NEVER_DESERTED,
     ),
 )
