@@ -87,15 +87,19 @@ def test_a_redrive_is_not_begun_again_after_a_lost_connection(monkeypatch: pytes
 def cluster() -> Iterator[Cluster]:
     with Cluster(1, in_memory=True) as running:
         running.create_topic("orders", partitions=3)
-        running.create_topic("dlq", partitions=1)
         producer = Producer({"bootstrap.servers": running.bootstrap_servers})
         producer.produce("orders", b"first", key=b"k", headers=[("trace", b"0")], partition=2)
         assert producer.flush(60) == 0
-        gone = [(name, b"99" if name.endswith("offset") else value) for name, value in SHARE]
-        for value, headers in ((None, SHARE), (b"whole", CONNECT), (None, gone), (b"strange", [])):
-            producer.produce("dlq", value, headers=headers, partition=0)
-            assert producer.flush(60) == 0
         yield running
+
+
+def create_with_letters(cluster: Cluster, topic: str) -> None:
+    cluster.create_topic(topic, partitions=1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+    gone = [(name, b"99" if name.endswith("offset") else value) for name, value in SHARE]
+    for value, headers in ((None, SHARE), (b"whole", CONNECT), (None, gone), (b"strange", [])):
+        producer.produce(topic, value, headers=headers, partition=0)
+        assert producer.flush(60) == 0
 
 
 def orders(cluster: Cluster) -> list[dict[str, Any]]:
@@ -106,6 +110,7 @@ def orders(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
+    create_with_letters(cluster, "dlq")
     rows = json.loads(run_topic_command(cluster, "letters", "dlq").stdout)
     assert [row["from"] for row in rows] == ["orders-2@0", "orders-2@7", "orders-2@99", "-"]
 
@@ -152,8 +157,9 @@ def test_redriven_letters_are_marked_if_the_user_may_read_the_progress(
 
 
 def test_dead_letter_is_selected_by_partition_and_offset(cluster: Cluster) -> None:
+    create_with_letters(cluster, "some")
     cluster.create_topic("elsewhere", partitions=1)
-    assert run_topic_command(cluster, "redrive", "dlq", "dlq-0@3", "--into", "elsewhere", "--yes").exit_code == 0
+    assert run_topic_command(cluster, "redrive", "some", "some-0@3", "--into", "elsewhere", "--yes").exit_code == 0
     assert run_topic_command(cluster, "consume", "elsewhere").stdout == "strange\n"
-    assert run_topic_command(cluster, "redrive", "dlq", "0@44").exit_code == NOT_FOUND
-    assert run_topic_command(cluster, "redrive", "dlq", "44").exit_code == USAGE
+    assert run_topic_command(cluster, "redrive", "some", "0@44").exit_code == NOT_FOUND
+    assert run_topic_command(cluster, "redrive", "some", "44").exit_code == USAGE

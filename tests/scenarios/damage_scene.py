@@ -99,8 +99,7 @@ class DamageScene:
         return self.partition(node).log.damage.loss
 
     async def readable_offsets(self, leader):
-        log = self.partition(leader).log
-        return sorted(await read_all(log))
+        return sorted(await self.members[leader].machine.run(read_all(self.partition(leader).log)))
 
     def set_aside_offsets(self, node):
         names = self.disk(node).names
