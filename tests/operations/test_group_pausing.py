@@ -7,7 +7,7 @@ import pytest
 
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups.pausing import GroupControl
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.coordinator.pausing import T0, Pausing
 from tests.broker.groups.fakes import GROUP, on_virtual_time
 
@@ -35,9 +35,13 @@ class Orders:
         return await self.status()
 
 
+def control(orders):
+    cluster = SimpleNamespace(now_ms=lambda: asyncio.get_running_loop().time() * 1000, random_bytes=bytes)
+    return GroupControl(cluster, orders)
+
+
 async def reset_during_a_rebalance(it, meanwhile):
     member = await it.paused_member()
-    cluster = SimpleNamespace(now_ms=lambda: asyncio.get_running_loop().time() * 1000, random_bytes=bytes)
 
     async def later(joined):
         await asyncio.sleep(5)
@@ -52,7 +56,7 @@ async def reset_during_a_rebalance(it, meanwhile):
             finally:
                 await step
 
-    await GroupControl(cluster, Orders(it)).move(work, execute=True, live=True)
+    await control(Orders(it)).move(work, execute=True, live=True)
 
 
 @on_virtual_time
@@ -68,3 +72,25 @@ async def test_live_reset_stops_waiting_if_an_operator_resumes_the_group():
         with pytest.raises(ClusterRefusedError, match="the pause of g ended"):
             await reset_during_a_rebalance(it, lambda _: it.resume())
         assert await it.committed() == 40
+
+
+@on_virtual_time
+async def test_live_reset_that_is_rejected_despite_a_stopped_group_retries_slowly_until_its_deadline():
+    attempts = []
+
+    class Rejecting(Orders):
+        async def move(self, offsets):
+            attempts.append(asyncio.get_running_loop().time())
+            await asyncio.sleep(0.001)
+            raise ClusterRefusedError("still consuming", code=ErrorCode.NON_EMPTY_GROUP)
+
+    async def work(*, execute, live):
+        if execute:
+            await live({(T0.topic, T0.partition): 3})
+
+    async with Pausing() as it:
+        await it.paused_member()
+        with pytest.raises(ClusterRefusedError, match="still consuming"):
+            await control(Rejecting(it)).move(work, execute=True, live=True)
+    assert attempts[-1] - attempts[0] == pytest.approx(60, abs=1)
+    assert len(attempts) <= 60 * 4 + 1

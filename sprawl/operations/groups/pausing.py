@@ -136,6 +136,7 @@ class GroupControl:
             except ClusterRefusedError as problem:
                 if problem.code is not ErrorCode.NON_EMPTY_GROUP or self._cluster.now_ms() >= deadline_ms:
                     raise
+            await sleep(_POLL_SECONDS)
             status = await self._insist(self._orders.status)
             must_stand_still(await self._until_stopped(status, deadline_ms), _MAYBE_INCOMPLETE)
 
