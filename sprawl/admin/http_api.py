@@ -20,7 +20,8 @@ from msgspec import ValidationError, convert, to_builtins
 from sprawl.admin.target import Target
 from sprawl.base.config import listeners
 from sprawl.base.config.listeners import is_loopback, split_address
-from sprawl.base.runtime.http_get import basic_authorization, host_trust
+from sprawl.base.runtime.host_trust import host_trust
+from sprawl.base.runtime.http_get import basic_authorization
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl_protocol.errors import ErrorCode

@@ -10,6 +10,7 @@ from typing import Final
 from urllib.parse import SplitResult
 
 from sprawl import __version__
+from sprawl.base.runtime.host_trust import host_trust
 from sprawl.base.runtime.interface import Runtime
 from sprawl.base.runtime.late_imports import import_in_thread
 
@@ -26,17 +27,6 @@ class HttpResult:
 def basic_authorization(user: str, password: str) -> str:
     """Returns the value of the Authorization header for Basic authentication."""
     return f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"
-
-
-def host_trust() -> ssl.SSLContext:
-    """Returns a TLS client context that trusts this host's certificate authorities.
-
-    Python's default context also rejects private CAs without a key identifier or key usage, which Java accepts.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.load_default_certs()
-    return context
 
 
 async def http_request(

@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from sprawl.base.config.named_files import read_file
-from sprawl.base.runtime.http_get import host_trust
+from sprawl.base.runtime.host_trust import host_trust
 from sprawl.base.runtime.real.files import readable_path
 
 _JAVA: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
