@@ -116,6 +116,8 @@ class SimulatedNode:
         self.ended: list[Process] = []
         self.commands: Callable[[Sequence[str], bytes], int] = _no_command
         """Simulates an external program, given its arguments and standard input. Returns its exit code."""
+        self.on_command_start: Callable[[], None] = lambda: None
+        """Called up to a second before `commands`."""
         self._fabric = fabric
         self.process = self._new_process()
 

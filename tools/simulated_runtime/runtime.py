@@ -72,6 +72,7 @@ class SimulatedRuntime:
 
     async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
         self._process.check()
+        self._process.node.on_command_start()
         return await self._process.later(self.rng.random(), lambda: self._process.node.commands(arguments, stdin))
 
     async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:

@@ -224,7 +224,8 @@ class StopSafety:
         host = self._census.hosts[broker]
         if count := sum(self._census.replica_counts[member] for member in host):
             return f"draining, replicas left: {count}"
-        if names := _last_copies(self._image, host, {*host, *departing}):
+        staying = self._image.brokers.keys() - {*host, *departing}
+        if names := [topic.name for topic in deleted_topics(self._image) if topic.depends_on(host, staying)]:
             return (
                 f"the host has the last copy of deleted topics ({some_names(names)}): undelete them, or purge them "
                 "with `sprawl-admin topic delete --purge`"
@@ -256,15 +257,3 @@ class StopSafety:
         if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
             return "joining the metadata quorum; other hosts must keep running"
         return None
-
-
-def _last_copies(image: MetadataImage, host: Set[int], leaving: Set[int]) -> list[str]:
-    """Returns the deleted topics that cannot be undeleted once this host has left, because no drain moves them."""
-    staying = image.brokers.keys() - leaving
-    return [
-        topic.name
-        for topic in deleted_topics(image)
-        if not topic.obstacle
-        and not topic.settings.is_diskless
-        and any(not host.isdisjoint(part.complete) and staying.isdisjoint(part.complete) for part in topic.partitions())
-    ]

@@ -12,15 +12,17 @@ import json
 import logging
 import shlex
 from asyncio.tasks import sleep
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.event_log import EventLog
 from sprawl.cluster.controller.brokers import WEIGHT, weight_of
 from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.raft.quorum import MetadataQuorum
@@ -123,7 +125,8 @@ class ScalingService:
     async def _apply_advice(self, advice: Advice) -> None:
         if self._steps is None:
             self._steps = Steps(_draining_broker(await self._events.past(_HISTORY_EVENTS)))
-        match step := self._steps.next(self._runtime.clock.monotonic(), self._nodes(), advice.nodes):
+        needed = await self._needed_by_deleted_topics(self._steps.leaving)
+        match step := self._steps.next(self._runtime.clock.monotonic(), self._nodes(needed), advice.nodes):
             case DrainNode(node):
                 self._events.record(STEP, f"node {node}", f"draining: {advice.reason}", act="drain", broker=node)
                 await self._set_weight(node, "0")
@@ -161,15 +164,24 @@ class ScalingService:
         """Sets a broker's weight. Raises `ApiError`."""
         await self._controller.set_config(ConfigKind.BROKER, str(node), WEIGHT, weight)
 
-    def _nodes(self) -> Nodes:
+    async def _needed_by_deleted_topics(self, leaving: int | None) -> Set[int]:
+        """Returns the leaving broker if an undelete would need it, or an empty set."""
+        if leaving is not None:
+            image = self._quorum.image
+            staying = image.brokers.keys() - {leaving}
+            async for topic in cooperatively(deleted_topics(image)):
+                if topic.depends_on({leaving}, staying):
+                    return {leaving}
+        return set()
+
+    def _nodes(self, also_holding: Set[int] = frozenset()) -> Nodes:
         image = self._quorum.image
+        partitions = (partition for topic in image.topics.values() for partition in topic.partitions)
         return Nodes(
             registered=image.brokers.keys(),
             active={broker.id for broker in image.brokers.values() if broker.active},
             drained={broker for broker in image.brokers if weight_of(image, broker, self._config.sprawl_weight) == 0},
-            holding={
-                node for topic in image.topics.values() for partition in topic.partitions for node in partition.replicas
-            },
+            holding={node for partition in partitions for node in partition.replicas} | also_holding,
         )
 
 

@@ -55,7 +55,7 @@ class Nodes:
     drained: Collection[int]
     """Brokers with weight 0, which are being drained or are already empty."""
     holding: Collection[int]
-    """Brokers that hold any replica."""
+    """Brokers that hold any replica, or that a deleted topic needs for an undelete."""
 
     def can_remove(self, node: int) -> bool:
         """Returns True if scaling down would remove this broker, and all others are active."""

@@ -14,7 +14,15 @@ MUTANTS: Final = (
         "None if leaving in nodes.holding else ",
         "",
         story="scaling",
-        world={"workloads": ("records",), "outage": "never", "crashes": 0.0},
+        world={"workloads": ("records",), "outage": "never", "crashes": 0.0, "last_copy": False},
+    ),
+    Mutant(
+        "node-leaves-with-a-deleted-topic",
+        "sprawl.cluster.metadata.deleted_topics:DeletedTopic.depends_on",
+        "staying.isdisjoint(part.complete)",
+        "False",
+        story="scaling",
+        world={"workloads": ("records",), "outage": "never", "crashes": 0.0, "last_copy": True},
     ),
     Mutant(
         "drain-goes-on-in-outage",
@@ -22,6 +30,6 @@ MUTANTS: Final = (
         "other in self.active",
         "True",
         story="scaling",
-        world={"workloads": ("records",), "outage": "draining", "crashes": 0.0},
+        world={"workloads": ("records",), "outage": "draining", "crashes": 0.0, "last_copy": False},
     ),
 )

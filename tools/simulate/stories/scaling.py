@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 from unittest.mock import patch
 
 from sprawl.base.reporting.fullness import UsedCapacity
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.brokers import weight_of
+from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import WantedTopic
+from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember, services_of
@@ -31,6 +34,7 @@ _SETTINGS: Final = {
     "sprawl.autoscale.command": "scale {nodes}",
     "sprawl.autoscale.calm.ms": "3000",
     "sprawl.balancer.interval.ms": "2000",
+    "sprawl.deleted.topic.retention.ms": "90000",
     "sprawl.weight.ramp.step.ms": "500",
     "sprawl.rebuild.partitions.max": "1",
 }
@@ -48,7 +52,9 @@ class ScalingStory(RotationStory):
         self._rng = choices.rng("steps")
         self._crash_share = choices.option("crashes", self._rng.choice([0.0, 0.3]))
         self._outage = choices.option("outage", self._rng.choice(["never", "before", "draining", "drained"]))
+        self._has_last_copy = choices.chance("last_copy", 0.25)
         self._calls: asyncio.Queue[tuple[int, MetadataImage]] = asyncio.Queue()
+        self._decided_on: dict[int, MetadataImage] = {}
         pace = ClientPace.drawn(choices.rng("pace"))
         settings = streams_settings(pace) | _SETTINGS
         cluster = SimulatedCluster(self.simulation, 3, settings, settings_of=choices.start_settings)
@@ -67,11 +73,16 @@ class ScalingStory(RotationStory):
         return patch.object(UsedCapacity, "seconds", lambda _: 0.1 * self.simulation.now)
 
     def _add_pod(self, member: SimulatedMember) -> None:
+        member.machine.on_command_start = partial(self._note_image, member)
         member.machine.commands = partial(self._command, member)
         self._members.append(member)
 
+    def _note_image(self, caller: SimulatedMember) -> None:
+        """Keeps the image on which the command was decided. A later undelete can still return replicas to the node."""
+        self._decided_on[caller.node_id] = services_of(caller).image()
+
     def _command(self, caller: SimulatedMember, _: Sequence[str], order: bytes) -> int:
-        self._calls.put_nowait((json.loads(order)["nodes"], services_of(caller).image()))
+        self._calls.put_nowait((json.loads(order)["nodes"], self._decided_on[caller.node_id]))
         return 0
 
     async def play(self, workloads: RunningWorkloads) -> None:
@@ -85,6 +96,9 @@ class ScalingStory(RotationStory):
         )
         await self._maybe_crash()
         await self._until_ready(60)
+        if self._has_last_copy:
+            await self._ask_controller(_delete_a_topic_on_the_last_node)
+            self.done["last copy of a deleted topic"] += 1
         await self._set_min_nodes(3)
         if self._outage != "never":
             await self._until(f"the moment {self._outage!r}", self._is_outage_due, _STEP_SECONDS)
@@ -108,12 +122,15 @@ class ScalingStory(RotationStory):
         return [services_of(member).image() for member in self._members if member.ready]
 
     async def _set_min_nodes(self, nodes: int) -> None:
+        await self._ask_controller(lambda it: it.set_config(ConfigKind.BROKER, "", _MINIMUM, str(nodes)))
+
+    async def _ask_controller(self, order: Callable[[Controller], Coroutine[Any, Any, None]]) -> None:
         while True:
             for member in self._members:
                 if member.ready and services_of(member).quorum.leading:
                     controller = services_of(member).metadata.controller
                     with suppress(ApiError, ClientError):  # the next controller is asked again
-                        await member.machine.run(controller.set_config(ConfigKind.BROKER, "", _MINIMUM, str(nodes)))
+                        await member.machine.run(order(controller))
                         return
             await asyncio.sleep(1)
 
@@ -126,6 +143,8 @@ class ScalingStory(RotationStory):
                 assert not _has_replicas(image, last.node_id), (
                     f"{wanted} pods would remove {last.name}, which has replicas"
                 )
+                lost = _deleted_topics_only_on(image, last.node_id)
+                assert not lost, f"{last.name} is removed with the last copy of the deleted topics {lost}"
                 down = [member.name for member in self._members if not image.brokers[member.node_id].active]
                 assert not down, f"{last.name} is removed while {down} are down"
                 await last.stop()
@@ -138,6 +157,30 @@ class ScalingStory(RotationStory):
                 self._add_pod(member)
                 member.start()
                 self.done["node added"] += 1
+
+
+async def _delete_a_topic_on_the_last_node(controller: Controller) -> None:
+    """Raises `ApiError`."""
+    wanted = WantedTopic("forgotten", assignments=[(0, [_MAXIMUM])])
+    if wanted.name not in controller.context().image.topics:
+        _raise_errors(await controller.create_topics([wanted]))
+    _raise_errors(await controller.delete_topics([controller.context().image.topics[wanted.name].id]))
+
+
+def _raise_errors(results: Sequence[object]) -> None:
+    for result in results:
+        if isinstance(result, ApiError):
+            raise result
+
+
+def _deleted_topics_only_on(image: MetadataImage, node: int) -> list[str]:
+    return [
+        topic.name
+        for topic in deleted_topics(image)
+        if not topic.obstacle and not topic.settings.is_diskless
+        for partition in topic.partitions()
+        if image.brokers.keys() & partition.complete == {node}
+    ]
 
 
 def _has_replicas(image: MetadataImage, node: int) -> bool:
