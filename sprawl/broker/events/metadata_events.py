@@ -70,7 +70,7 @@ def _of_brokers(step: Step, records: Iterable[MetadataRecord]) -> Iterator[Metad
         if before is None:
             continue  # a new node has no events yet
         if after is None:
-            yield MetadataEvent("unregistered", subject, "requested by an operator", more)
+            yield MetadataEvent("unregistered", subject, "no longer a member of the cluster", more)
             continue
         if after.incarnation != before.incarnation and not before.fenced:
             yield MetadataEvent("restarted", subject, _why_gone(before, after), more)
