@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import importlib
+import os
 import random
 import sys
 from typing import Final
@@ -19,7 +20,7 @@ from tools.mutation.runner import MutationRunner
 from tools.mutation.sample import draw
 from tools.mutation.switches import MutationSwitches
 
-_TESTS: Final = ["tests/storage", "tests/cluster", "tests/base/security", "tests/broker", "tests/scenarios"]
+_TESTS: Final = [f"tests/{name}" for name in ("storage", "cluster", "base/security", "broker", "tiers", "scenarios")]
 
 
 def command_line() -> argparse.ArgumentParser:
@@ -39,6 +40,7 @@ def main(*, tests: list[str], seed: int | None, count: int, only: list[int] | No
     mutations = {number: mutation for number, mutation in enumerate(draw(seed, count)) if not only or number in only}
     print(f"seed {seed}", flush=True)
 
+    os.environ["JE_ARROW_MALLOC_CONF"] = "background_thread:false"  # Python warns at each fork beside a thread
     switches = MutationSwitches(mutations)
     sys.meta_path.insert(0, switches)
     for mutation in mutations.values():  # before pytest's plugins add import hooks that would take precedence
