@@ -200,8 +200,16 @@ def test_decisions_are_kept_within_a_limit(monkeypatch: pytest.MonkeyPatch) -> N
     acls = world("allow ann read orders")
     for number in range(100):
         assert not acls.may(READ, topic(str(number)))
+        assert len(acls.authorizer._decisions) <= 10
     assert acls.may(READ, topic("orders"))
-    assert len(acls.authorizer._decisions) <= 10
+
+
+def test_scopes_are_kept_within_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "MAX_SCOPES", 10)
+    acls = world("allow ann read orders")
+    for number in range(100):
+        assert "orders" in acls.authorizer.scope(Asking(client_host=f"10.0.0.{number}"), READ, ResourceType.TOPIC)
+        assert len(acls.authorizer._scopes) <= 10
 
 
 # -- at random --------------------------------------------------------------------------------------------------------

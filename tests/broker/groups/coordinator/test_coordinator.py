@@ -271,6 +271,8 @@ async def test_session_timeouts_have_bounds() -> None:
     async with Coordinating() as it:
         for session in (5_999, 1_800_001, -1):
             assert (await it.join(session_timeout_ms=session)).error is ErrorCode.INVALID_SESSION_TIMEOUT
+        for session in (6_000, 1_800_000):
+            assert (await it.join(session_timeout_ms=session)).error is not ErrorCode.INVALID_SESSION_TIMEOUT
         assert (await it.join(group_id="")).error is ErrorCode.INVALID_GROUP_ID
         assert (await it.join("who-1", group_id="nowhere")).error is ErrorCode.UNKNOWN_MEMBER_ID
 
