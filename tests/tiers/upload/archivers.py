@@ -19,7 +19,12 @@ from tests.tiers.tiered_partition import TieredPartition
 
 
 def archiver_of(
-    tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
+    tier: TieredPartition,
+    topic: TierTopic,
+    runtime: Runtime,
+    counters: TierCounters,
+    grace_ms: int = 60_000,
+    backup_seconds: float | None = None,
 ) -> Archiver:
     bucket = unguarded.tier_bucket(
         "cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms, tier.in_tier.former
@@ -33,6 +38,6 @@ def archiver_of(
         asyncio.Semaphore(1),
         retention_seconds=1.0,
         upload_seconds=10.0,
-        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, None, str),
+        ages=BackupAges(lambda: [tier.partition], tier.catalogs, runtime.clock, 1.0, backup_seconds, str),
     )
     return Archiver(tier.partition, dependencies)

@@ -12,10 +12,12 @@ from sprawl.tiers.catalog.catalog import SegmentState
 from sprawl.tiers.catalog.catalogs import Catalogs
 from sprawl.tiers.catalog.counters import TierCounters
 from sprawl.tiers.catalog.records import RecordKind, TierRecord
-from sprawl.tiers.catalog.segments import TierSegment
+from sprawl.tiers.catalog.segments import SegmentName, TierSegment
 from sprawl.tiers.catalog.topic import TierTopic
 from sprawl.tiers.objects.errors import AccessDenied
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.tiers.tiered_partition import KEY, tiered
 from tests.tiers.upload.archivers import archiver_of
 from tools.simulate.objects import Bucket
@@ -150,3 +152,54 @@ def test_compaction_of_a_partition_whose_leader_has_moved_blocks_no_other() -> N
             await node.run(story())
 
         world.run(main())
+
+
+def run_with_archiver(story):
+    with Simulation(1) as world:
+        node = world.node("broker")
+
+        async def main():
+            async with tiered(node.runtime, Bucket(), retention_ms="-1") as tier:
+                counters = TierCounters()
+                await story(tier, archiver_of(tier, tier.topic, node.runtime, counters, backup_seconds=1), counters)
+
+        async def on_node():
+            await node.run(main())
+
+        world.run(on_node())
+
+
+def test_each_backup_of_the_active_segment_uploads_one_part():
+    async def story(tier, archiver, counters):
+        for _ in range(2):
+            tier.append(build_batch([Record(0, 1_000, b"key", b"value")]))
+            await tier.log.make_stable()
+            await asyncio.sleep(2)
+            await archiver.round()
+        assert [(each.segment.base_offset, each.end_offset) for each in tier.catalog.entries] == [(0, 1), (1, 2)]
+        assert not counters.copy_errors
+
+    run_with_archiver(story)
+
+
+def test_archiver_claims_the_catalog_again_after_an_erasure_with_an_unknown_outcome(monkeypatch):
+    """Only a new claim shows whether the erasure's last record took effect."""
+
+    async def time_out(*_):
+        raise TimeoutError
+
+    async def story(tier, archiver, _):
+        tier.append(build_batch([Record(0, 1_000, b"key", b"value")]))
+        await asyncio.sleep(2)
+        await archiver.round()
+        (entry,) = tier.catalog.entries
+        monkeypatch.setattr(type(tier.compaction), "erase", time_out)
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+            await archiver.erase(SegmentName(KEY, 0, entry.segment.id), {0})
+
+        kinds, write = [], tier.topic.write
+        monkeypatch.setattr(tier.topic, "write", lambda record: kinds.append(record.kind) or write(record))
+        await archiver.round()
+        assert kinds == [RecordKind.CLAIM]
+
+    run_with_archiver(story)
