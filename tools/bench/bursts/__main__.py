@@ -1,7 +1,8 @@
 """Measures an unrelated client's latency during bursts, against its latency at rest.
 
-The broker is compiled. With several clusters, all stay up and alternate in each round. The last line of the output is a
-summary, and the exit code is 1 if it has too few samples.
+The client produces and consumes 100 records/s on one compiled broker with TLS, ACLs and about 3,000 partitions. With
+several clusters, all stay up and alternate in each round. The last line of the output is a summary, and the exit code
+is 1 if it has too few samples.
 """
 
 from __future__ import annotations
