@@ -68,6 +68,13 @@ def test_forgotten_partitions_are_not_read_again(client: Client) -> None:
     assert due(client.ask(first.id, 1, [], forgotten=[0])) == [(1, 0)]
 
 
+def test_full_request_sets_the_fetch_order(client: Client) -> None:
+    """A consumer without a session rotates its partitions, so that a full response starves none."""
+    session = client.ask(0, -1, [wanted(0), wanted(1), wanted(2)])
+    session.take([FetchTopic(topic="orders", partitions=[wanted(1), wanted(2), wanted(0)])], is_full=True)
+    assert due(session) == [(1, 0), (2, 0), (0, 0)]
+
+
 def test_served_partition_moves_to_the_end_of_the_fetch_order(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0), wanted(1), wanted(2)])
     first.sent_until[next(iter(first.due))] = 1

@@ -185,3 +185,11 @@ def test_group_tombstones_are_written_in_reverse_record_order() -> None:
     assert list(state.records()) == parts
     assert [type(each) for each in state.tombstones()] == [type(each) for each in reversed(parts)]
     assert {each.value for each in state.tombstones()} == {None}
+
+
+def test_group_that_never_had_a_member_leaves_nothing_behind() -> None:
+    shard = shard_of()
+    shard.get_or_create_classic("g", NOW)
+    shard.remove_if_blank("g")
+    assert not shard.groups
+    assert not shard._tentative
