@@ -17,6 +17,7 @@ import pytest
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer
 from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.tasks import restarting
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager, StorageSettings
@@ -37,9 +38,14 @@ class PausedLogManager(LogManager):
         super().__init__(runtime, directory, settings)
         self.may_tick = asyncio.Event()
 
-    async def _run_maintenance(self) -> None:
+    async def start(self) -> None:
+        await super().start()
+        self._background.cancel()
+        self._background = restarting(self._tick_when_allowed, "storage ticks")
+
+    async def _tick_when_allowed(self) -> None:
         await self.may_tick.wait()
-        await super()._run_maintenance()
+        await self._maintenance.run()
 
 
 class Disk:
