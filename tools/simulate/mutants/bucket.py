@@ -40,6 +40,7 @@ _IDENTITY: Final = (
         "tiers.bucket.identity:ExpectedBucket.accept",
         "wanted.bucket_id and wanted.bucket_id != self.binding.id",
         "False",
+        wrong_stores=("unshared",),
     ),
     _identity_bug(
         "upload-is-not-verified",

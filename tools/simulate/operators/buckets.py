@@ -121,6 +121,7 @@ class BucketStory(OperatorWorld):
         self._is_directory = self.choices.chance("is_directory", 0.6)
         self.swaps_during_uploads = self.choices.chance("swaps_during_uploads", 0.3)
         self._starts_unshared = self.choices.chance("starts_unshared", 0.3) and nodes > 1
+        self._wrong_kinds = self.choices.option("wrong_stores", ["empty", "empty", "unshared", "foreign"])
         self._wrong_stores: list[tuple[Bucket, dict[str, Any]]] = []
         self.is_taken = False
         """True while a restore has claimed the bucket, so that brokers must reject it."""
@@ -156,7 +157,7 @@ class BucketStory(OperatorWorld):
                 raise HistoryError(f"a broker has adopted or changed the {store.name} store")
 
     async def wrong_store(self) -> Bucket:
-        kind = self.rng.choice(["empty", "empty", "unshared", "foreign"])
+        kind = self.rng.choice(self._wrong_kinds)
         store, runtime = Bucket(kind), self.stage.runtime
         if kind != "empty":
             marker = Marker(CLUSTER_ID if kind == "unshared" else "another-cluster", 0, bucket_id="0" * 32)
