@@ -205,7 +205,7 @@ class Repair:
         if loss != damage.loss:
             damage.loss = loss
             log_.error(
-                "%s: %s are damaged or missing, and no copy that the broker could read has them; retrying. Check "
+                "%s: %s are damaged or missing, and no copy that the broker can use has them; retrying. Check "
                 "`sprawl-admin cluster doctor` before you accept the loss with: %s, while the broker is stopped",
                 partition,
                 damage.describe_offsets(),

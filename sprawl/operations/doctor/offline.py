@@ -284,7 +284,7 @@ def _repair_way_out(
             )
             return _restore_brokers(facts, reason.brokers, places, evidence)
         case OfflineCause.RECORDS_LOST:
-            evidence += f". No copy has {listed([_lost_offsets(facts, place, broker) for place in places])}"
+            evidence += f". No usable copy has {listed([_lost_offsets(facts, place, broker) for place in places])}"
             if reason.brokers != (broker,):
                 evidence += f". The unregistered {brokers_named(reason.brokers)} was not asked: start it if you can"
             if is_collecting:
