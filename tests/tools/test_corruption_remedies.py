@@ -182,6 +182,29 @@ def test_transaction_may_be_aborted_only_if_it_is_listed_and_has_no_marker(has_m
     assert passes(survivors, {}) == (is_listed and not has_marker)
 
 
+def test_abort_marker_of_a_remedy_is_no_surviving_commit_marker() -> None:
+    batch = segment(0, producer_id=PRODUCER, producer_epoch=0, base_sequence=0, transactional=True)
+    commit, abort = (
+        bytes(stamped(bytes(build_marker(TransactionMarker(outcome, 0), PRODUCER, 0, 0)), 1, 0))
+        for outcome in (True, False)
+    )
+    survivors = survivors_of({1: [batch]}, undamaged=batch + commit, committed=records(0))
+    survivors.accept(preview(range(1, 2), in_doubt=[TransactionSpan(PRODUCER, range(1))]))
+    survivors.scan({1: [batch + abort]})
+
+    assert passes(survivors, {})
+
+
+def test_former_segments_can_be_the_most_complete_copy_of_a_compacted_log() -> None:
+    removed = bytes(empty_batch(4, 6, 0))
+    survivors = survivors_of({1: [segment(0, 1)]}, undamaged=segment(0, 1, 2, 3) + removed)
+    survivors.scan_former([segment(1, 2, 3)])
+    survivors.accept(None)
+
+    assert passes(survivors, records(1, 2, 3))
+    assert not passes(survivors, records(0, 1))
+
+
 def test_cases_cover_each_story_and_shape_and_can_be_repeated_by_name() -> None:
     cases = remedy_cases(1, seed=1)
 

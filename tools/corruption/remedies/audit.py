@@ -20,6 +20,7 @@ from tools.corruption.site import DamageSite
 from tools.corruption.workload import COMPACTED, SHARE_STATE_TOPIC, MatrixWorkload, has_other_writers
 
 _SEGMENT: Final = re.compile(r"([^/]+)/[0-9]{20}\.log")
+_FORMER_SEGMENT: Final = re.compile(r"([^/]+)/damaged-copy/[0-9]{20}\.log")
 _SEGMENT_OR_SET_ASIDE: Final = re.compile(r"(?:cut\.[^/]+-stray/)?([^/]+)/[0-9]{20}\.log")
 
 
@@ -58,6 +59,9 @@ class SurvivorAudit:
     def scan(self) -> None:
         for name, copies in self._copies():
             self._survivors[name].scan(copies)
+        for name, copies in self._copies(_FORMER_SEGMENT):
+            for broker in sorted(copies.keys() - {BUCKET}):
+                self._survivors[name].scan_former(copies[broker])
 
     def check_preview(self, previews: Sequence[LogLoss]) -> None:
         for preview in previews:

@@ -68,8 +68,8 @@ class PartitionSurvivors:
         self._copies: dict[int, _SurvivingCopy] = defaultdict(_SurvivingCopy)
         self._versions: list[_SurvivingCopy] = []
         """Each copy as each scan has found it. A replica that is fetched again is another copy."""
-        self._epochs: set[tuple[int, int]] = set()
-        """Base offset and leader epoch of each undamaged batch. No checksum covers them."""
+        self._epochs: dict[int, set[int]] = {}
+        """The leader epochs of the undamaged batches, by base offset. No checksum covers either."""
         self._previews: list[LogLoss] = []
         self._had_unclean_election = False
         self._stored: set[int] = set()
@@ -79,17 +79,22 @@ class PartitionSurvivors:
         """Producer IDs by the offsets of transactional records."""
         self._markers: dict[int, int] = {}
         """Producer IDs by the offsets of transaction markers."""
+        self._marker_keys: dict[int, bytes] = {}
+        """Tell a commit from the abort that `accept-loss` may write at the same offset."""
 
         for data in (data for files in undamaged.values() for data in files):
             for position, header in intact_batches(data):
-                offsets = records_in(data, position).keys()
+                records = records_in(data, position)
+                offsets = records.keys()
                 self._stored |= offsets
-                self._epochs.add((header.base_offset, header.partition_leader_epoch))
+                self._epochs.setdefault(header.base_offset, set()).add(header.partition_leader_epoch)
                 self._end = max(self._end, header.next_offset)
                 self._is_cleaned |= header.record_count <= header.last_offset_delta
                 if header.is_transactional:
                     by_offset = self._markers if header.is_control else self._producers
                     by_offset |= dict.fromkeys(offsets, header.producer_id)
+                if header.is_control:
+                    self._marker_keys |= {offset: key for offset, (key, _) in records.items()}
 
     def scan(self, copies: Copies) -> None:
         for source, files in copies.items():
@@ -99,17 +104,25 @@ class PartitionSurvivors:
             self._copies[source].records |= version.records
             self._stored |= version.records
 
+    def scan_former(self, files: Iterable[bytes]) -> None:
+        """Reads the former segments of a replica that is being fetched again, which may be the most complete copy."""
+        if self._is_cleaned:
+            self._versions.append(_SurvivingCopy())
+            self._read(files, self._versions[-1])
+            self._stored |= self._versions[-1].records
+
     def _read(self, files: Iterable[bytes], copy: _SurvivingCopy) -> None:
         for data in files:
             for position, header in intact_batches(data):
-                if not self._is_cleaned and (header.base_offset, header.partition_leader_epoch) not in self._epochs:
-                    continue  # its header is damaged, or it is a new batch
+                epochs = self._epochs.get(header.base_offset, ())
+                if header.partition_leader_epoch not in epochs and (epochs or not self._is_cleaned):
+                    continue  # its header is damaged, or it is a new batch that the cleaner has not written
                 copy.covered.update(range(max(header.base_offset, self._start), min(header.next_offset, self._end)))
                 copy.records.update(
                     offset
                     for offset, record in records_in(data, position).items()
                     if self._ledger.committed.get(offset) == record
-                    or (header.is_control and self._markers.get(offset) == header.producer_id)
+                    or (self._markers.get(offset) == header.producer_id and self._marker_keys[offset] == record[0])
                 )
 
     def preview_faults(self, preview: LogLoss) -> list[str]:
