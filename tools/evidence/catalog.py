@@ -111,7 +111,7 @@ CATALOG: Final = {
         EvidenceTrial("Kafka 4.4's tests with Java clients"),
         EvidenceTrial("Kafka 4.4's request tests"),
         EvidenceTrial("Kafka 4.4's older request tests"),
-        EvidenceTrial("librdkafka 2.15's tests"),
+        EvidenceTrial("librdkafka 2.16's tests"),
         EvidenceTrial("franz-go 1.22's tests"),
     ),
     EvidenceTopic.LOAD: (
