@@ -95,6 +95,10 @@ def segment(*offsets: int, **options: Any) -> bytes:
     return b"".join(stamped(bytes(build_batch([Record(0, 0, *record(at))], **options)), at, 0) for at in offsets)
 
 
+def marker_at(offset: int, *, commit: bool) -> bytes:
+    return bytes(stamped(bytes(build_marker(TransactionMarker(commit, 0), PRODUCER, 0, 0)), offset, 0))
+
+
 def preview(*lost: range, **fields: Any) -> LogLoss:
     directory = PartitionDirectory(topic_id=UUID(int=1), topic="orders", partition=0, path="/data/orders-0")
     loss = LogLoss(
@@ -174,7 +178,7 @@ def test_compacted_log_keeps_its_most_complete_replica_and_sets_the_rest_aside()
 @pytest.mark.parametrize("is_listed", [False, True])
 def test_transaction_may_be_aborted_only_if_it_is_listed_and_has_no_marker(has_marker: bool, is_listed: bool) -> None:
     batch = segment(0, producer_id=PRODUCER, producer_epoch=0, base_sequence=0, transactional=True)
-    marker = bytes(stamped(bytes(build_marker(TransactionMarker(True, 0), PRODUCER, 0, 0)), 1, 0))
+    marker = marker_at(1, commit=True)
     survivors = survivors_of({1: [batch], 2: [marker] * has_marker}, undamaged=batch + marker, committed=records(0))
 
     survivors.accept(preview(range(1, 2), in_doubt=[TransactionSpan(PRODUCER, range(1))] * is_listed))
@@ -184,10 +188,7 @@ def test_transaction_may_be_aborted_only_if_it_is_listed_and_has_no_marker(has_m
 
 def test_abort_marker_of_a_remedy_is_no_surviving_commit_marker() -> None:
     batch = segment(0, producer_id=PRODUCER, producer_epoch=0, base_sequence=0, transactional=True)
-    commit, abort = (
-        bytes(stamped(bytes(build_marker(TransactionMarker(outcome, 0), PRODUCER, 0, 0)), 1, 0))
-        for outcome in (True, False)
-    )
+    commit, abort = marker_at(1, commit=True), marker_at(1, commit=False)
     survivors = survivors_of({1: [batch]}, undamaged=batch + commit, committed=records(0))
     survivors.accept(preview(range(1, 2), in_doubt=[TransactionSpan(PRODUCER, range(1))]))
     survivors.scan({1: [batch + abort]})

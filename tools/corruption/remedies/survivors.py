@@ -98,18 +98,19 @@ class PartitionSurvivors:
 
     def scan(self, copies: Copies) -> None:
         for source, files in copies.items():
-            version = _SurvivingCopy()
-            self._read(files, version)
-            self._versions.append(version)
-            self._copies[source].records |= version.records
-            self._stored |= version.records
+            self._copies[source].records |= self._add_version(files).records
 
     def scan_former(self, files: Iterable[bytes]) -> None:
         """Reads the former segments of a replica that is being fetched again, which may be the most complete copy."""
         if self._is_cleaned:
-            self._versions.append(_SurvivingCopy())
-            self._read(files, self._versions[-1])
-            self._stored |= self._versions[-1].records
+            self._add_version(files)
+
+    def _add_version(self, files: Iterable[bytes]) -> _SurvivingCopy:
+        version = _SurvivingCopy()
+        self._read(files, version)
+        self._versions.append(version)
+        self._stored |= version.records
+        return version
 
     def _read(self, files: Iterable[bytes], copy: _SurvivingCopy) -> None:
         for data in files:
@@ -122,7 +123,11 @@ class PartitionSurvivors:
                     offset
                     for offset, record in records_in(data, position).items()
                     if self._ledger.committed.get(offset) == record
-                    or (self._markers.get(offset) == header.producer_id and self._marker_keys[offset] == record[0])
+                    or (
+                        header.is_control
+                        and self._markers.get(offset) == header.producer_id
+                        and self._marker_keys[offset] == record[0]
+                    )
                 )
 
     def preview_faults(self, preview: LogLoss) -> list[str]:
