@@ -298,15 +298,19 @@ class Backups:
         try:
             await self._bucket.confirm()
             existing_keys = await self._list_existing()
-            try:
-                await self._write_schemas()
-            except BadBackup as problem:  # does not block the other sections
-                self._record_error(problem)
+            await self._write_schemas_if_readable()
             await self._write_all(existing_keys, topics_only=topics_only)
             self._backed_image = image
             if not topics_only:
                 self._bucket.counters.last_backup = started_at
         except (StoreError, BadBackup) as problem:
+            self._record_error(problem)
+
+    async def _write_schemas_if_readable(self) -> None:
+        """Backs up the schemas. If they are unreadable, the other sections are still written. Raises `StoreError`."""
+        try:
+            await self._write_schemas()
+        except BadBackup as problem:
             self._record_error(problem)
 
     def _record_error(self, problem: Exception) -> None:
@@ -324,6 +328,9 @@ class Backups:
             if topics_only and pending.name != CLUSTER:
                 break  # the remaining sections wait for the next full round
             try:
+                if pending.name == self._own_section:
+                    # It has the log end of `_schemas`, and a restore treats a missing schema below that as damage.
+                    await self._write_schemas_if_readable()
                 await self._write(pending)
             except StoreUnavailable:
                 raise
@@ -351,7 +358,7 @@ class Backups:
             del self._stored[name]
         return existing_keys
 
-    # -- pending sections ----- -----------------------------------------------------------------------------
+    # -- pending sections -----------------------------------------------------------------------------------
 
     def _pending_sections(self, existing_keys: Container[str]) -> Iterator[_PendingSection]:
         image = self._quorum.image

@@ -149,6 +149,29 @@ def test_restore_refuses_if_the_backup_shows_that_it_lacks_schemas(saved) -> Non
     run_tiered_cluster(4, story, settings={"sprawl.tier.backup.interval.ms": "5000"})
 
 
+def test_schema_that_is_registered_during_a_backup_round_does_not_look_like_damage() -> None:
+    write_all = Backups._write_all
+
+    async def slow_write_all(*arguments, **options) -> None:
+        await asyncio.sleep(2)
+        await write_all(*arguments, **options)
+
+    async def story(world: TieredWorld) -> None:
+        await world.start()
+        await register(world, "Order")
+        await asyncio.sleep(5)
+        backups = world.tiering(1)._first_backups
+        with mock.patch.object(Backups, "_write_all", slow_write_all):
+            backup_round = asyncio.ensure_future(on_node(world, lambda _: backups.round()))
+            await asyncio.sleep(1)
+            await register(world, "User")
+            await backup_round
+            await lose_disk_and_restore(world)
+        assert await registry(world, "GET", "/subjects") == ["Order", "User"]
+
+    run_tiered_cluster(4, story, settings=RARELY)
+
+
 def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() -> None:
     acl = AclEntry(ResourceType.TOPIC, "pay", Pattern.LITERAL, "User:eve", "*", Operation.READ, Permission.DENY)
     security = [
