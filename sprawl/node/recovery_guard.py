@@ -7,7 +7,8 @@
 
 The handshake also carries the data directories' stamps. A stale copy stops, and other brokers do not connect to it.
 
-A broker that stops leaves its disk unchanged. A recovered broker checks for other recoveries before it serves clients.
+A broker that stops leaves its disk unchanged. A recovered broker serves no clients while a broker of another recovery
+responds, because only the caller of a handshake learns the outcome.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from sprawl.base.runtime import Clock
 from sprawl.base.security.peers import PeerIdentity, PeerRefused
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.given_up import PeerExcluded
-from sprawl.base.wire.peers import PeerConnections
+from sprawl.base.wire.peers import AUTH_FAILURE_BACKOFF, PeerConnections
 from sprawl.cluster.controller.survivors import given_up_directories, has_advanced_past
 from sprawl.cluster.metadata.recoveries import ClusterRecovery, recoveries_of
 from sprawl.cluster.raft.quorum import MetadataQuorum
@@ -40,6 +41,8 @@ _JOIN_ANEW: Final = (
 )
 _ANSWER_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 10.0
+_RIVAL_POLL_SECONDS: Final = 2 * AUTH_FAILURE_BACKOFF
+"""An earlier call would fail without a new handshake."""
 _SEARCH_MS: Final = 7 * 86_400_000
 """Time after a recovery in which nodes call the former addresses."""
 
@@ -83,6 +86,7 @@ class RecoveryGuard:
         self._quorum = quorum
         self._stop_for_good = stop_for_good
         self._serves = False
+        self._has_met_rival = False
         self.known = asyncio.Event()
 
     def _own(self) -> RecoveryHistory:
@@ -130,10 +134,13 @@ class RecoveryGuard:
             f"`sprawl recover-quorum` has run on two hosts: {peer} belongs to recovery {other.recoveries[-1].id}, "
             f"and this broker to recovery {own.recoveries[-1].id}"
         )
+        self._has_met_rival = True
         if own.rank < other.rank:
             self._stop_for_good(peer, f"{cause}. The cluster of {peer} continues. {_JOIN_ANEW}")
-        else:
+        elif self._serves:
             log.error("%s. This cluster continues: make sure that %s is stopped", cause, peer)
+        else:
+            log.error("%s. Waiting until %s has stopped or started", cause, peer)
         return PeerRefused(cause)
 
     def _why_not_to_join(self, peer: PeerIdentity, missed: Sequence[ClusterRecovery]) -> str | None:
@@ -151,7 +158,12 @@ class RecoveryGuard:
         return None
 
     async def before_serving(self, peers: PeerConnections) -> None:
+        """Returns once no broker of another recovery responds."""
         await self._call_former_nodes(peers)
+        while self._has_met_rival:
+            await sleep(_RIVAL_POLL_SECONDS)
+            self._has_met_rival = False
+            await self._call_former_nodes(peers)
         self._serves = True
 
     async def run(self, peers: PeerConnections) -> None:

@@ -182,6 +182,7 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "last-known-address-is-unused",
         "transfer-times-out-on-its-duration",
         "pauses-look-like-a-network-fault",
+        "later-recovery-serves-without-waiting",
     ],
 )
 def test_a_planted_bug_is_caught(name):

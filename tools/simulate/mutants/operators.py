@@ -28,6 +28,12 @@ _STALE: Final = {
     "twists": {"stale survivor": True, "survivor runs on": False, "newer topic": True},
 }
 _STALE_WITHOUT_BUCKET: Final = {**_STALE, "tiered": False}
+_TWO_RECOVERIES: Final = {
+    **_STALE_WITHOUT_BUCKET,
+    "steps": [repairs.recover_two],
+    "nodes": 4,
+    "twists": {"kept node": False},
+}
 _LOST_SHARE_STATE: Final = {
     **_STALE_WITHOUT_BUCKET,
     "workloads": ("records", "share-group"),
@@ -112,7 +118,14 @@ _OF_REPAIRS: Final = (
         f"{_GUARD}._reject_rival",
         "own.rank < other.rank",
         "False",
-        world={**_STALE_WITHOUT_BUCKET, "steps": [repairs.recover_two], "nodes": 4, "twists": {"kept node": False}},
+        world=_TWO_RECOVERIES,
+    ),
+    Mutant(
+        "later-recovery-serves-without-waiting",
+        f"{_GUARD}.before_serving",
+        "while self._has_met_rival:",
+        "while False:",
+        world={**_TWO_RECOVERIES, "twists": {"kept node": False, "first recovery serves": False}},
     ),
     Mutant(
         "restore-keeps-newest-offsets",

@@ -117,8 +117,9 @@ async def recover_two(world: OperatorWorld) -> None:
         return
     world.done["recovery on both"] += 1
     promises = {member.node_id: await recover_on(world, member) for member in survivors}
-    if world.rng.random() < 0.5:
-        await _start_without_clients(world, [first], lambda: first.ready)
+    head_start = math.inf if world.happens("first recovery serves", 0.5) else world.rng.uniform(0, 2)
+    second_start = world.simulation.now + head_start
+    await _start_without_clients(world, [first], lambda: first.ready or world.simulation.now >= second_start)
     await _start_without_clients(
         world, survivors, lambda: all(member.ready or member.is_given_up for member in survivors)
     )
