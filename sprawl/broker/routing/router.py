@@ -213,7 +213,7 @@ class NearestReplica:
         for follower, state in sorted(insync.followers.items()):
             broker = brokers.get(follower)
             near = broker is not None and broker.active and broker.rack == rack
-            if not near or follower not in insync.isr or state.end_offset < offset:
+            if not near or follower not in insync.isr or not state.start <= offset <= state.end_offset:
                 continue
             rank = not self._congested(follower), state.end_offset
             if rank > maximum:

@@ -8,6 +8,7 @@ from typing import cast
 
 import pytest
 
+from sprawl.broker.partitions.insync import FollowerState
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.routing.router import Congestion, NearestReplica
 from sprawl.cluster.gossip.digest import Digest
@@ -24,10 +25,9 @@ def image() -> MetadataImage:
 
 
 def chosen(rack: str, *busy: int, offset: int = 10) -> int | None:
-    ends = {2: 20, 3: 15, 4: 20}
-    insync = SimpleNamespace(
-        isr=frozenset(RACKS), followers={each: SimpleNamespace(end_offset=end) for each, end in ends.items()}
-    )
+    logs = {2: (6, 20), 3: (4, 15), 4: (0, 20)}
+    followers = {each: FollowerState(start=start, end_offset=end) for each, (start, end) in logs.items()}
+    insync = SimpleNamespace(isr=frozenset(RACKS), followers=followers)
     partition = cast(Partition, SimpleNamespace(replica=SimpleNamespace(insync=insync)))
     return NearestReplica(LEADER, image, lambda node: node in busy).of(partition, rack, offset)
 
@@ -55,6 +55,7 @@ def test_read_replica_selection_avoids_overloaded_brokers(
 def test_consumer_is_not_sent_to_follower_without_requested_offset() -> None:
     assert chosen("b", 2, offset=16) is None
     assert chosen("b", offset=21) is None
+    assert [chosen("b", offset=offset) for offset in (3, 4, 5, 6)] == [None, 3, 3, 2]
 
 
 def test_congestion_state_has_hysteresis() -> None:
