@@ -232,6 +232,8 @@ class LinkStory(_TwoClusters):
     def build(self) -> ClientStage:
         stage = super().build()
         self._unclean = self.choices.chance("unclean", 0.5)
+        self._unconfirmed_deletions: dict[int, int] = {}
+        """By partition, the highest offset of a DeleteRecords request that has failed and was not superseded."""
         self._readers = [EpochReader(self._at_copy, index) for index in range(self._partitions)]
         self._groups = LinkedGroups(self._at_source, self._at_copy, self._rng)
         self._incidents = LinkIncidents(self.source, self.copy, self._at_source, self._at_copy, self._rng)
@@ -263,6 +265,8 @@ class LinkStory(_TwoClusters):
             await workloads.stop()
             for client in clients:
                 client.cancel()
+            if not self._unclean:
+                await self._repeat_deletions()
             await self._until_equal(self._difference)
             for reader in reading:
                 reader.cancel()
@@ -292,7 +296,16 @@ class LinkStory(_TwoClusters):
             index = self._rng.randrange(self._partitions)
             with suppress(ClientError, OSError, KeyError):
                 first, last = await log_bounds(self._at_source, TOPIC, index)
-                await delete_records(self._at_source, index, self._rng.randint(first, last))
+                offset = self._rng.randint(first, last)
+                highest = self._unconfirmed_deletions[index] = max(offset, self._unconfirmed_deletions.get(index, 0))
+                await delete_records(self._at_source, index, offset)
+                if offset == highest:
+                    del self._unconfirmed_deletions[index]
+
+    async def _repeat_deletions(self) -> None:
+        """Repeats the failed deletions, which may have reached only a former leader."""
+        for index, offset in self._unconfirmed_deletions.items():
+            await eventually(f"a trim of {TOPIC}-{index}", partial(delete_records, self._at_source, index, offset))
 
     async def _difference(self, index: int) -> str:
         try:
