@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,14 +18,15 @@ class Sections(Backups):
     def __init__(self, *sections: Exception | None) -> None:
         self.sections = sections
         self.tried = 0
+        self._own_section = "node-1"
 
     def _pending_sections(self, existing_keys: Any) -> Any:
-        return iter(self.sections)
+        return (SimpleNamespace(name=f"tier-{index}", error=error) for index, error in enumerate(self.sections))
 
     async def _write(self, due: Any) -> None:
         self.tried += 1
-        if due is not None:
-            raise due
+        if due.error is not None:
+            raise due.error
 
 
 async def test_the_other_sections_are_written() -> None:
