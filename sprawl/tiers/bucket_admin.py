@@ -116,10 +116,11 @@ class BucketAdmin:
         problem = await _probe(fence) if query.probe and fence.usable else fence.problem
         binding = fence.binding
         cause = "the store has not been checked yet" if problem is None else problem.what
+        is_unchecked = not fence.usable and (problem is None or isinstance(problem, StoreUnavailable))
         return BucketStatus(
             self._quorum.node_id,
             fence.region,
-            fence.usable and problem is None,
+            None if is_unchecked else fence.usable and problem is None,
             fence.store.url,
             bucket_id=None if binding is None else binding.id,
             problem=None if fence.usable and problem is None else cause,
@@ -135,7 +136,8 @@ class BucketAdmin:
 
         if responses.silent:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {responses.silent[0]} does not respond: retry")
-        if intact := [row for row in responses.rows() if row.region is fence.region and row.usable]:
+        rows = [row for row in responses.rows() if row.region is fence.region]
+        if intact := [row for row in rows if row.usable]:
             raise _rejected(
                 f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers "
                 "access to that bucket. To abandon it anyway, stop all brokers and start them with a new "
@@ -143,6 +145,12 @@ class BucketAdmin:
             )
         if not isinstance(fence.problem, ForeignBucket):
             raise fence.problem or StoreUnavailable(f"{fence.store.url} has not been checked yet", "Retry")
+        if unchecked := [row for row in rows if row.usable is None]:
+            row = unchecked[0]
+            raise StoreUnavailable(
+                f"broker {row.broker} may still have the cluster's bucket at {row.url}: {row.problem}",
+                "Give all brokers access to the same store, and retry",
+            )
 
     async def _affected_partitions(self) -> list[TopicIdPartition]:
         image = self._quorum.image

@@ -210,6 +210,27 @@ def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(set
     run_tiered_cluster(3, story, settings=settings)
 
 
+def test_reset_is_rejected_until_each_broker_has_reached_its_store():
+    async def story(world):
+        await world.start(replicas=3)
+        await write(world, 0, 80)
+        intact, empty = world.bucket, Bucket("wrong mount")
+        world.faults.cut_off = "n2"
+        await restart_with(world, intact, node_id=2)
+        await restart_with(world, empty, node_id=3)
+        await restart_with(world, empty)
+        with raises_code(ErrorCode.REQUEST_TIMED_OUT, "broker 2", "memory://bucket", "may still have"):
+            await order(world, "reset_bucket", execute=True)
+        assert not empty.objects
+
+        world.faults.cut_off = ""
+        await world.until(lambda: world.tiering(2).usable)
+        with raises_code(ErrorCode.INVALID_REQUEST, "broker 2 still has"):
+            await order(world, "reset_bucket", execute=True)
+
+    run_tiered_cluster(3, story, nodes=3, settings=SOON)
+
+
 @pytest.mark.long
 def test_table_in_the_bucket_waits_for_it_and_is_rebuilt_after_a_reset():
     async def story(world):
