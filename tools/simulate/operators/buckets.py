@@ -16,6 +16,7 @@ from sprawl.base.contract.buckets import BucketChange, BucketOrder, Region
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import NODE, Principal
+from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl.operations.errors import ClusterRefusedError
@@ -310,7 +311,15 @@ async def _restore_from_bucket(world: OperatorWorld) -> None:
 
 
 async def order(world: OperatorWorld, action: str) -> BucketChange:
-    return await eventually(f"that a broker carries out {action}", lambda: _request_bucket_change(world, action))
+    async def attempt() -> BucketChange:
+        try:
+            return await _request_bucket_change(world, action)
+        except ApiError as problem:
+            if problem.code.retriable:  # for example, a broker has just started
+                raise ClientError(str(problem)) from problem
+            raise
+
+    return await eventually(f"that a broker carries out {action}", attempt)
 
 
 async def _request_bucket_change(world: OperatorWorld, action: str) -> BucketChange:
