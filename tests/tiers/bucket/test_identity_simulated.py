@@ -231,6 +231,12 @@ def test_reset_is_rejected_until_each_broker_has_reached_its_store():
     run_tiered_cluster(3, story, nodes=3, settings=SOON)
 
 
+def test_reset_that_ignores_an_unchecked_store_is_detected():
+    where = "sprawl.tiers.bucket_admin:BucketAdmin._check_bucket_is_lost"
+    with planted(Mutant("", where, "row.usable is None", "False")), pytest.raises(pytest.fail.Exception, match="RAISE"):
+        test_reset_is_rejected_until_each_broker_has_reached_its_store()
+
+
 @pytest.mark.long
 def test_table_in_the_bucket_waits_for_it_and_is_rebuilt_after_a_reset():
     async def story(world):
