@@ -37,6 +37,7 @@ from sprawl_protocol.messages import (
 )
 from tests.tiers.backups import OFTEN, RARELY, backup, backup_stands_still, lose_disk_and_restore
 from tests.tiers.world import TIERED, TieredWorld, run_tiered_cluster
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 
 KEEPING = {"sprawl.deleted.topic.retention.ms": "86400000"}
@@ -150,21 +151,24 @@ def test_restore_refuses_if_the_backup_shows_that_it_lacks_schemas(saved) -> Non
 
 
 def test_schema_that_is_registered_during_a_backup_round_does_not_look_like_damage() -> None:
-    write_all = Backups._write_all
+    write_all, steps = Backups._write_all, set()
 
-    async def slow_write_all(*arguments, **options) -> None:
-        await asyncio.sleep(2)
+    async def write_all_after_registration(*arguments, **options) -> None:
+        steps.add("round begun")
+        await eventually(lambda: "registered" in steps)
         await write_all(*arguments, **options)
 
     async def story(world: TieredWorld) -> None:
         await world.start()
         await register(world, "Order")
-        await asyncio.sleep(5)
+        await world.until(lambda: world.tiering(1)._first_backups)
         backups = world.tiering(1)._first_backups
-        with mock.patch.object(Backups, "_write_all", slow_write_all):
+        await on_node(world, lambda _: backups.round())
+        with mock.patch.object(Backups, "_write_all", write_all_after_registration):
             backup_round = asyncio.ensure_future(on_node(world, lambda _: backups.round()))
-            await asyncio.sleep(1)
+            await world.until(lambda: "round begun" in steps)
             await register(world, "User")
+            steps.add("registered")
             await backup_round
             await lose_disk_and_restore(world)
         assert await registry(world, "GET", "/subjects") == ["Order", "User"]
