@@ -123,10 +123,14 @@ class Minio:
             self.process = None
 
     def _ready(self) -> bool:
+        """Asks `health/cluster`, because `health/ready` succeeds while bucket requests still fail."""
         try:
-            with urllib.request.urlopen(f"{self.endpoint}/minio/health/ready", timeout=1) as answer:
+            with urllib.request.urlopen(f"{self.endpoint}/minio/health/cluster", timeout=1) as answer:
                 return answer.status == 200
-        except urllib.error.URLError, OSError:
+        except urllib.error.HTTPError as answer:
+            answer.close()
+            return False
+        except OSError:
             return False
 
 
