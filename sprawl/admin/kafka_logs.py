@@ -121,7 +121,8 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
 def _records_elsewhere(path: Path) -> str | None:
     """Returns why the segments of a Sprawl node may lack acknowledged records; None if they have all."""
     if (path / RECORDS_LOST).exists():
-        return f"{path}: {(path / RECORDS_LOST).read_text().strip()}"
+        reason, _, _ = (path / RECORDS_LOST).read_text().partition("\n")
+        return f"{path}: {reason}"
     generations = {bytes.fromhex(file.name.removeprefix(GENERATION_PREFIX)) for file in path.glob(_GENERATIONS)}
     if not generations:
         return None

@@ -2,6 +2,7 @@
 
 import shutil
 from dataclasses import replace
+from functools import partial
 from uuid import UUID
 
 import msgspec
@@ -278,6 +279,61 @@ async def test_leftover_clean_shutdown_file_does_not_prevent_a_replay(disk):
     await check_intact(crashed, range(6), WITH_WAL)
 
 
+async def crash_and_lose_the_segment(disk, earlier_loss=None):
+    """Returns a directory whose replay has lacked the only segment, and that segment's bytes. It had six records."""
+    async with disk.log(WITH_WAL, sprawl_durability="fsync") as log:
+        await write_through_wal(log, 6)
+        log.flusher.write_logged()
+        if earlier_loss is not None:
+            await log.damage.mark_incomplete(6, earlier_loss)
+        crashed = disk.crashed()
+
+    crashed.segments[0].unlink()
+    async with crashed.log(WITH_WAL) as log:
+        assert "has 0 of" in log.damaged
+    return crashed, disk.segments[0].read_bytes()
+
+
+async def test_segment_that_is_put_back_after_a_failed_replay_repairs_the_log(disk):
+    crashed, segment = await crash_and_lose_the_segment(disk)
+    crashed.segments[0].write_bytes(segment)
+    await check_intact(crashed, range(6), WITH_WAL)
+
+    async with crashed.log(WITH_WAL) as log:
+        await log.truncation.truncate_to(3)
+    await check_intact(crashed, range(3), WITH_WAL)
+
+
+@pytest.mark.parametrize(("known_end", "lost"), [(6, []), (3, [range(3, 6)])], ids=["proven", "unproven"])
+async def test_older_copy_of_a_segment_ends_no_loss_and_hides_no_wal_entry(disk, known_end, lost):
+    crashed, segment = await crash_and_lose_the_segment(disk)
+    crashed.segments[0].write_bytes(segment[: headers(segment)[3][0]])
+
+    loss = await accept_loss(crashed, CopySources(own=CopyListing(epochs=((0, 0),), end=known_end)))
+    assert (loss.lost, loss.end_offset, loss.may_lack_end) == (lost, 6, True)
+    assert importable(crashed) == ([[1, 2, 3, 4, 5]] if lost else [])
+
+
+async def test_segment_with_other_records_ends_no_loss(disk):
+    crashed, segment = await crash_and_lose_the_segment(disk)
+    async with disk.log(WITH_WAL) as log:
+        await log.truncation.truncate_to(5)
+        append(log, epoch=1)
+        await written(log)
+    assert disk.segments[0].stat().st_size == len(segment)
+
+    shutil.copy(disk.segments[0], crashed.segments[0])
+    async with crashed.log(WITH_WAL) as log:
+        assert log.damaged is not None
+
+
+async def test_segment_that_is_put_back_ends_no_loss_with_another_cause(disk):
+    crashed, segment = await crash_and_lose_the_segment(disk, "a follower has committed records from offset 6 onward")
+    crashed.segments[0].write_bytes(segment)
+    async with crashed.log(WITH_WAL) as log:
+        assert log.damaged is not None
+
+
 async def test_wal_entries_below_the_checkpoint_still_repair_a_damaged_segment(disk):
     async with disk.manager(WITH_WAL) as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config(sprawl_durability="fsync"))
@@ -414,6 +470,33 @@ PLANTED_BUGS = [
             "a damaged log loses its overlapping files", f"{LOG}.recovery:recover", "recovered.damaged is None", "1"
         ),
         test_overlapping_segment_stays_while_the_log_needs_its_records,
+    ),
+    (
+        Mutant(
+            "a log with lost records loses its overlapping files",
+            f"{LOG}.recovery:recover",
+            "recovered.damaged is None",
+            "recovered.damaged in (None, lost)",
+        ),
+        partial(test_older_copy_of_a_segment_ends_no_loss_and_hides_no_wal_entry, known_end=6, lost=[]),
+    ),
+    (
+        Mutant(
+            "a segment's size proves that it is back",
+            "sprawl.storage.wal.write_ahead_replay:_read_verified",
+            " and crc32c(data) == write.checksum",
+            "",
+        ),
+        test_segment_with_other_records_ends_no_loss,
+    ),
+    (
+        Mutant(
+            "a segment that is back ends any loss",
+            "sprawl.storage.files.damage_markers:mark_lost_records",
+            " or is_final",
+            "",
+        ),
+        test_segment_that_is_put_back_ends_no_loss_with_another_cause,
     ),
     (
         Mutant("a start deletes what it removes", f"{LOG}.missing_segments:discard_segment", "strays is None", "True"),

@@ -1,18 +1,19 @@
 """Marker files in a damaged log's directory, which persist its damaged state across restarts.
 
-    records-lost       records are missing, although the segments may look intact
+    records-lost       records are missing, although the segments may look intact. The first line has the reason.
+                       If short segments are the only cause, further lines identify the last write that each lacks
     damage-found       invalid bytes are corruption, and must not be mistaken for a write torn by a power failure.
                        It lists the damaged segments, which the next start verifies
     no-other-replica   no replica can repair the log, so an operator may accept the loss (`storage/salvage.py`)
 
-The functions raise `OSError`. Only `mark_lost_records` fsyncs.
+The functions raise `OSError`. Only `mark_lost_records` and `forget_lost_records` fsync.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import closing
-from typing import Final
+from typing import Final, NamedTuple
 
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.checksums import read_if_readable
@@ -22,14 +23,42 @@ _DAMAGE_FOUND: Final = "damage-found"
 _NO_OTHER_REPLICA: Final = "no-other-replica"
 
 
-def mark_lost_records(files: FileSystem, directory: str, reason: str) -> None:
-    files.write_atomic(f"{directory}/{RECORDS_LOST}", f"{reason}\n".encode())
+class MissingWrite(NamedTuple):
+    """The last write to a segment that the write-ahead log had. A file with these bytes is that segment."""
+
+    segment: int
+    position: int
+    size: int
+    checksum: int
+
+
+def mark_lost_records(files: FileSystem, directory: str, reason: str, write: MissingWrite | None = None) -> None:
+    """Records a loss. It ends when the segments have all missing writes again, unless any call has had no `write`."""
+    earlier = missing_writes(files, directory)
+    is_final = not earlier and lost_records(files, directory) is not None
+    writes = [] if write is None or is_final else sorted({*earlier, write})
+    lines = [reason, *(" ".join(map(str, numbers)) for numbers in writes)]
+    files.write_atomic(f"{directory}/{RECORDS_LOST}", "".join(f"{line}\n" for line in lines).encode())
 
 
 def lost_records(files: FileSystem, directory: str) -> str | None:
     """Returns the reason given to `mark_lost_records`, or None."""
     path = f"{directory}/{RECORDS_LOST}"
-    return (_read_text(files, path) or "acknowledged records may be missing") if files.exists(path) else None
+    if not files.exists(path):
+        return None
+    return _read_text(files, path).partition("\n")[0] or "acknowledged records may be missing"
+
+
+def missing_writes(files: FileSystem, directory: str) -> list[MissingWrite]:
+    """Returns the writes that would end the recorded loss, or an empty list if nothing does."""
+    rows = [line.split() for line in _read_text(files, f"{directory}/{RECORDS_LOST}").split("\n")[1:]]
+    is_valid = all(len(row) == len(MissingWrite._fields) and "".join(row).isdecimal() for row in rows)
+    return [MissingWrite(*map(int, row)) for row in rows] if is_valid else []
+
+
+def forget_lost_records(files: FileSystem, directory: str) -> None:
+    files.remove(f"{directory}/{RECORDS_LOST}")
+    files.sync_dir(directory)
 
 
 def mark_damage_found(files: FileSystem, directory: str, segments: Collection[int] = ()) -> None:

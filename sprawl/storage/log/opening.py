@@ -18,7 +18,13 @@ from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import FileSystem
 from sprawl.base.runtime.interface import is_full
-from sprawl.storage.files.damage_markers import lost_records, mark_lost_records, was_damage_found
+from sprawl.storage.files.damage_markers import (
+    forget_lost_records,
+    lost_records,
+    mark_lost_records,
+    missing_writes,
+    was_damage_found,
+)
 from sprawl.storage.files.directories import PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import LogIndex
@@ -27,6 +33,7 @@ from sprawl.storage.files.log_start_file import DamagedStartError, reset_files, 
 from sprawl.storage.files.stray_copies import StrayCopies
 from sprawl.storage.log.rebuild import finish_rebuild
 from sprawl.storage.log.recovery import Recovered, recover
+from sprawl.storage.wal.write_ahead_replay import has_write
 
 log = logging.getLogger(__name__)
 
@@ -107,11 +114,21 @@ class LogOpening:
             await self.bounds_file.store()
         return bounds
 
+    async def _lost_records(self) -> str | None:
+        """Returns why records are missing, unless an operator has put back the segments that had them."""
+        path = self.directory.path
+        lost = lost_records(self.files, path)
+        writes = [] if lost is None else missing_writes(self.files, path)
+        if not writes or not all([await has_write(self.files, path, write) for write in writes]):
+            return lost
+        await self.disk.run(forget_lost_records, self.files, path)
+        return None
+
     async def _recover(self, recorded: LogBounds | None) -> Recovered:
         path = self.directory.path
         was_killed = self.power_failed is False and self.clean_end is None
         trusts_page_cache = was_killed and self.config.durability is not Durability.FSYNC
-        lost = lost_records(self.files, path)
+        lost = await self._lost_records()
         is_damaged = lost is not None or was_damage_found(self.files, path)
 
         recovered = await recover(
@@ -121,6 +138,7 @@ class LogOpening:
             self.index,
             self.config.index_interval_bytes,
             bounds=recorded,
+            lost=lost,
             power_failed=False if is_damaged else self.power_failed,  # damage must not be cut off as a torn end
             clean_end=self.clean_end,
             page_cache_id=self.page_cache_id if trusts_page_cache else None,
@@ -133,10 +151,10 @@ class LogOpening:
                 self.index.forget()
             else:
                 lost = f"all segment files are missing, with the records from offset {recorded.local_start} onward"
+                recovered.damaged = lost
                 if recorded.end <= recorded.local_start:  # the next start would accept its new, empty segment
                     await self.disk.run(mark_lost_records, self.files, path, lost)
 
-        recovered.damaged = lost or recovered.damaged
         if recovered.damaged:
             log.error(
                 "%s: %s; serving any earlier records, and rejecting new ones until it is repaired",

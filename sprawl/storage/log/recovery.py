@@ -121,6 +121,7 @@ async def recover(
     *,
     power_failed: bool | None,
     bounds: LogBounds | None,
+    lost: str | None,
     clean_end: int | None,
     page_cache_id: str | None,
     strays: StrayCopies | None,
@@ -129,7 +130,7 @@ async def recover(
 
     `power_failed` is None if unknown. `clean_end` is the log's end at a clean shutdown, if there was one. See
     `LogIndex.mark_written` for `page_cache_id`, which is None if a written checkpoint must not be used. `strays` is
-    None for a log whose records are never set aside.
+    None for a log whose records are never set aside. `lost` is the reason in its `records-lost` marker.
     """
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
@@ -174,6 +175,7 @@ async def recover(
 
     recovery = _Recovery(files, index, index_interval, start, aborted, power_failed, strays, clean=clean)
     recovered = await recovery.run(segments)
+    recovered.damaged = lost or recovered.damaged
     if recovered.damaged is None:
         await _discard_overlapping(files, recovery.overlapping, recovered, bounds, strays)
 

@@ -7,6 +7,7 @@ The files may be left over from an earlier copy of the data directory, and the s
 A replay therefore never writes to a log that was closed cleanly, or below the records that a log had fsynced itself.
 
 A log with corrupt entries gets a marker file in its directory, and counts as damaged until a repair truncates it.
+So does a log with a segment that ends before its entries, until a repair or until the segment is put back.
 """
 
 from __future__ import annotations
@@ -16,16 +17,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import groupby
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from crc32c import crc32c
 
 from sprawl.base.contract.diagnosis import counted
-from sprawl.base.runtime import Buffer, File, Runtime
+from sprawl.base.runtime import Buffer, File, FileSystem, Runtime
 from sprawl.base.runtime.interface import is_damage
 from sprawl.base.runtime.tasks import for_each_concurrently
-from sprawl.storage.files.damage_markers import mark_lost_records
+from sprawl.storage.files.damage_markers import MissingWrite, mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.files.index import log_id
 from sprawl.storage.files.log_copies import create_former_copy
@@ -51,6 +52,11 @@ _MAX_CONCURRENCY: Final = 8
 def boot_of(runtime: Runtime) -> int | None:
     """Returns the checksum of the boot ID, or None if the system has none."""
     return crc32c(runtime.boot_id.encode()) if runtime.boot_id else None
+
+
+class _ReplayDamage(NamedTuple):
+    description: str
+    missing_write: MissingWrite | None = None
 
 
 class Replay:
@@ -141,12 +147,12 @@ class Replay:
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
             synced = _count_below(entries, start)
             await self._save_differences(path, entries[:synced])
-            damage = await self._write(path, entries[synced:]) or self._contents.unreadable
-            if damage is not None:
-                reason = (
-                    f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
-                )
-                await self._runtime.in_disk_thread(partial(mark_lost_records, self._files, path, reason))
+            damage = await self._write(path, entries[synced:])
+            if self._contents.unreadable is not None:
+                damage.insert(0, _ReplayDamage(self._contents.unreadable))
+            for cause, write in damage:
+                reason = f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {cause}"
+                await self._runtime.in_disk_thread(partial(mark_lost_records, self._files, path, reason, write))
 
         remove_generations(self._files, path)
         await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
@@ -178,33 +184,36 @@ class Replay:
         name = f"{directory}/{file_name(read_header(run).base_offset)}"
         await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, run))
 
-    async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
-        """Writes a log's WAL entries to its segments. Returns a description of any unrecoverable damage."""
+    async def _write(self, path: str, entries: Sequence[StoredEntry]) -> list[_ReplayDamage]:
+        """Writes a log's WAL entries to its segments. Returns any unrecoverable damage."""
         oldest = min(base_offsets_in(self._files, path), default=0)
-        damage = None
+        damage = []
         for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):
             if segment < oldest:
                 continue  # retention has deleted it
             if self._contents.has_all_writes or self._files.exists(f"{path}/{file_name(segment)}"):
-                damage = await self._write_segment(path, segment, list(segment_entries)) or damage
-        return damage
+                damage.append(await self._write_segment(path, segment, list(segment_entries)))
+        return list(filter(None, damage))
 
-    async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> str | None:
-        """Writes one segment's entries. Returns a description of any unrecoverable damage."""
+    async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> _ReplayDamage | None:
+        """Writes one segment's entries. Returns any unrecoverable damage."""
         damage = None
-        with closing(self._files.open(f"{path}/{file_name(segment)}", create=True)) as file:
+        name = file_name(segment)
+        with closing(self._files.open(f"{path}/{name}", create=True)) as file:
             for number, entry in enumerate(entries):
                 if entry.position > file.size:
                     # After a power failure: earlier batches were not synced, so these were never acknowledged.
                     if self._contents.has_all_writes:
-                        damage = f"{file_name(segment)} has {file.size} of {entry.position} bytes"
+                        last = entries[-1]
+                        write = MissingWrite(segment, last.position, last.size, last.checksum)
+                        damage = _ReplayDamage(f"{name} has {file.size} of {entry.position} bytes", write)
                         for _, run in _intact_runs(entries[number:]):  # as segments of their own, for a repair
                             await self._save(path, run)
                     break
 
                 data = await _intact_data(file, entry)
                 if data is None:
-                    damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)} are damaged"
+                    damage = _ReplayDamage(f"{entry.size} bytes for position {entry.position} of {name} are damaged")
                 file.write_at(entry.position, entry.data if data is None else data)
             await file.sync()
         return damage
@@ -232,12 +241,26 @@ def _intact_runs(entries: Iterable[StoredEntry]) -> list[tuple[int, bytearray]]:
     return runs
 
 
+async def has_write(files: FileSystem, directory: str, write: MissingWrite) -> bool:
+    """Returns True if a segment has a write that a replay could not apply, and then fsyncs it. Raises `OSError`."""
+    path = f"{directory}/{file_name(write.segment)}"
+    if not files.exists(path):
+        return False
+    with closing(files.open(path)) as file:
+        if await _read_verified(file, write) is None:
+            return False
+        await file.sync()
+    return True
+
+
 async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
     """Returns an entry's bytes, from the segment if the entry is corrupt, or None if both copies are."""
-    if not entry.damaged:
-        return entry.data
-    data = await _read_or_zeros(file, entry.position, entry.size)
-    return data if len(data) == entry.size and crc32c(data) == entry.checksum else None
+    return await _read_verified(file, entry) if entry.damaged else entry.data
+
+
+async def _read_verified(file: File, write: StoredEntry | MissingWrite) -> Buffer | None:
+    data = await _read_or_zeros(file, write.position, write.size)
+    return data if len(data) == write.size and crc32c(data) == write.checksum else None
 
 
 async def _read_or_zeros(file: File, position: int, size: int) -> bytes | bytearray:
