@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Final
 
@@ -15,7 +16,7 @@ from sprawl.storage.files.damage_markers import (
     mark_no_other_replica,
     sole_replica_epoch,
 )
-from sprawl.storage.files.directories import claim
+from sprawl.storage.files.directories import METADATA_FILE, claim
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.log.bounds import RecordedBounds
@@ -120,11 +121,28 @@ class LogDamage:
             return
 
         async with state.lock:  # a truncation may be removing them
-            if not log.closed and not state.files.exists(state.directory):
+            if not log.closed and not state.files.exists(f"{state.directory}/{METADATA_FILE}"):
                 await state.disk.run(claim, state.files, state.directory, log.topic_id)
-            for segment in self.unlinked_segments():
-                if segment.next_offset > log.log_start_offset or segment is log.segments.active:
-                    self._observe_missing(segment, 0, "is missing")
+            self._observe_unlinked()
+
+    def restore_directory(self) -> bool:
+        """Creates the log's directory again and returns True, if another program has deleted it. Raises `OSError`.
+
+        Otherwise a write would fail and stop the broker, whose open files may be the only copy of the records. The
+        log becomes damaged after the caller's work, and its repair calls `check_files`.
+        """
+        state = self._state
+        if self._log.closed or state.files.exists(state.directory):
+            return False
+        state.files.make_dirs(state.directory)
+        asyncio.get_running_loop().call_soon(self._observe_unlinked)
+        return True
+
+    def _observe_unlinked(self) -> None:
+        log = self._log
+        for segment in self.unlinked_segments():
+            if segment.next_offset > log.log_start_offset or segment is log.segments.active:
+                self._observe_missing(segment, 0, "is missing")
 
     def unlinked_segments(self) -> list[Segment]:
         """Returns the segments whose files are deleted. It does not block, because open files' names are cached."""
@@ -257,6 +275,7 @@ class LogDamage:
 
         files = self._state.files
         try:
+            self.restore_directory()
             if log.damaged is None:
                 forget_damage(files, log.directory)
             else:

@@ -72,6 +72,7 @@ class LogFlusher:
         write_ahead: FlusherQueue,
         budget: MemoryBudget,
         on_written: Callable[[], None],
+        restore_directory: Callable[[], bool],
     ) -> None:
         self.log = log
         self.durability = log.config.durability
@@ -100,6 +101,7 @@ class LogFlusher:
         self._write_ahead = write_ahead
         self._budget = budget
         self._on_written = on_written
+        self._restore_directory = restore_directory
         self._may_use_wal = _may_use_wal(log.topic, log.config)
         self._is_scheduled = False
         self._wal_durable_offset = 0
@@ -307,6 +309,9 @@ class LogFlusher:
             while tail.unwritten_bytes if all_pending else tail.logged_bytes:
                 try:
                     self._writer.write_run(log.config)
+                except FileNotFoundError:
+                    if not self._restore_directory():
+                        raise
                 except OSError as error:
                     may_use_reserve = tail.logged_bytes > 0 or log.may_use_reserve()
                     if not is_full(error) or not may_use_reserve or not log.make_room():

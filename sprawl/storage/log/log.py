@@ -159,7 +159,15 @@ class Log(LogCore):
         self._sync = sync
         writer = LogWriter(state, self.tail, sync, roll_jitter_ms, log_files.recent)
         self._writer = writer
-        flusher = LogFlusher(self, writer, sync, write_ahead, budget, lambda: self.checkpoints.mark_written_if_due())
+        flusher = LogFlusher(
+            self,
+            writer,
+            sync,
+            write_ahead,
+            budget,
+            on_written=lambda: self.checkpoints.mark_written_if_due(),
+            restore_directory=lambda: self.damage.restore_directory(),
+        )
         self.flusher: LogFlusher = flusher
         self.bounds: RecordedBounds = RecordedBounds(self, flusher, sync, bounds, bounds_file)
         self.damage = LogDamage(self, state, sync, writer, self.bounds, RepairCopies(self, state, flusher))

@@ -186,6 +186,7 @@ class Truncation:
 
     async def _prepare(self) -> None:
         """Waits for other truncations, and voids the log's entries in the write-ahead log."""
+        self._damage.restore_directory()
         while self._log.truncating is not None or self._log.generation.has_entries:
             if self._log.truncating is not None:
                 await asyncio.wait({self._log.truncating})

@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real.files import RealFile
 from sprawl.base.runtime.real.keyvalue import RocksStore
+from sprawl.storage.files.directories import read_metadata
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY, BoundsFile
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.manager import LogManager
@@ -16,7 +17,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.api_errors import raises_code
-from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, broken_disk, config, disk_full, offsets
+from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, broken_disk, config, disk_full, offsets, written
 from tools.harness.waiting import eventually
 
 
@@ -200,6 +201,34 @@ async def test_retention_continues_past_a_missing_segment(filled, is_detected):
 
         await log.start.drop_segments(2)
         assert (log.damaged, log.log_start_offset, len(filled.segments)) == (None, 8, 2)
+
+
+async def append_to_a_new_segment(log):
+    append(log, timestamp=log.config.segment_ms + 2_000)
+    await written(log)
+
+
+async def truncate_last_record(log):
+    await log.truncation.truncate_to(15)
+
+
+async def find_other_damage(log):
+    await log.damage.mark_incomplete(16, "a follower has more records")
+    await log.make_stable()
+
+
+@pytest.mark.parametrize(
+    ("change", "end"), [(append_to_a_new_segment, 17), (truncate_last_record, 15), (find_other_damage, 16)]
+)
+async def test_folder_that_is_deleted_while_open_damages_the_log_without_failing_it(filled, change, end):
+    async with filled.log() as log:
+        shutil.rmtree(filled.path / "orders-0")
+        await change(log)
+        assert (log.failed, log.log_end_offset) == (None, end)
+        await eventually(lambda: log.damaged_from == 0)
+
+        await log.damage.check_files()
+        assert read_metadata(filled.runtime.files, log.directory) == TOPIC_ID
 
 
 async def test_segment_that_is_shortened_while_open_is_damage_until_it_is_repaired(filled):
