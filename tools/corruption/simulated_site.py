@@ -142,6 +142,11 @@ class SimulatedSite:
     def is_ready(self, broker: int) -> bool:
         return self._members[broker].ready
 
+    def scrubber_findings(self) -> int:
+        """Returns how often the scrubbers of the running brokers have found damage."""
+        services = (member.node.services for member in self._members.values() if member.up and member.node)
+        return sum(running.records.scrubber.found_damaged for running in services if running is not None)
+
     def exit_message(self, broker: int) -> str | None:
         member = self._members[broker]
         if member.up:

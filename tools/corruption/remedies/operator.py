@@ -27,7 +27,8 @@ log: Final = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 2.0
 _HEALTHY_SECONDS: Final = 2 * SCRUB_SECONDS
-"""The doctor must stay silent for this long, because only the scrubber finds some damage."""
+"""The doctor and the scrubbers must stay silent for this long, because some damage is found only by a scrubber, which
+finds one segment of a log in each pass."""
 _PATIENCE_SECONDS: Final = 90.0
 """The time that the cluster gets after each action, until it must be healthy or the doctor must print a command."""
 _MAX_ACTIONS: Final = 60
@@ -105,9 +106,13 @@ class RemedyOperator:
     async def _until_healthy(self) -> None:
         clock = asyncio.get_running_loop().time
         acted_at = unhealthy_at = clock()
+        findings = self._site.scrubber_findings()
         while clock() - unhealthy_at < _HEALTHY_SECONDS or self._crashes.crashed:
             await asyncio.sleep(_POLL_SECONDS)
             problems = await self._problems()
+            if findings != self._site.scrubber_findings():
+                findings = self._site.scrubber_findings()
+                unhealthy_at = clock()
             texts = [f"{problem.subject}: {problem.cause}; {problem.remedy}" for problem in problems]
             log.info("doctor: %s", "\n    ".join(texts) or "no problems")
             if not problems and all(map(self._site.is_ready, self._site.shape.brokers)):
