@@ -124,9 +124,9 @@ class _History:
                 end = min(end, offsets.start)
         return max(start, end)
 
-    def proves(self, epoch: int, end: int) -> bool:
-        """Returns True if the epoch's leader is known to have written this history up to `end`."""
-        return epoch in self._epochs and self._epochs[epoch].stop >= end
+    def end_of(self, epoch: int) -> int:
+        """Returns the offset up to which the epoch's leader is known to have written this history, or 0."""
+        return self._epochs[epoch].stop if epoch in self._epochs else 0
 
     def add(self, epoch: int, start: int, end: int) -> None:
         known = self._epochs.get(epoch, range(start, end))
@@ -148,7 +148,6 @@ class _Merge:
         self.offsets_from_base = 0
         self._ranked = ranked
         self._wanted = wanted
-        self._unclean_epoch = unclean_epoch
         self._history = _History()
         self._proven = _History()
         """The part of the history that does not depend on uncommitted records of other copies."""
@@ -163,22 +162,24 @@ class _Merge:
                     history.add(run.epoch, run.start, end)
         for history in (self._history, self._proven):
             history.add_listed(own.listing, own.listing.end)
+        for run in (run for copy in ranked if copy.is_from_bucket for run in copy.runs if run.epoch >= unclean_epoch):
+            self._proven.add(run.epoch, run.start, run.end)
 
     def around(self, base: LogCopy, *, is_compacted: bool) -> Self:
         """Takes all records of the `base` copy, and fills its gaps from the others."""
         for run in self._live_runs(base):
-            self._fill(base, run, run.start)
+            self._fill(run, run.start)
         self.offsets_from_base = _offset_count(self.pieces, self._wanted.start)
         compacted_until = _compacted_until(self.pieces)
         for copy in self._ranked:
             for run in self._live_runs(copy) if copy is not base else ():
-                self._fill(copy, run, max(run.compacted_until, compacted_until) if is_compacted else run.start)
+                self._fill(run, max(run.compacted_until, compacted_until) if is_compacted else run.start)
         return self
 
     def of_unchanged_batches(self) -> Self:
         for copy in self._ranked:
             for run in self._live_runs(copy):
-                self._fill(copy, run, run.compacted_until)
+                self._fill(run, run.compacted_until)
         return self
 
     def _live_runs(self, copy: LogCopy) -> list[IntactRun]:
@@ -192,22 +193,24 @@ class _Merge:
         runs = (run for run in copy.runs if run.epoch not in dead and run.end > self._wanted.start)
         return sorted(runs, key=lambda run: (run.batches > 1, epochs.epoch_of(run.start) == run.epoch), reverse=True)
 
-    def _fill(self, copy: LogCopy, run: IntactRun, start: int) -> None:
+    def _fill(self, run: IntactRun, start: int) -> None:
         """Uses a run from `start` onward, wherever no piece has its offsets yet."""
         end = self._history.fitting_end(run.epoch, run.start, min(run.end, self._wanted.stop))
-        is_committed = copy.is_from_bucket and run.epoch >= self._unclean_epoch
+        proven_end = self._proven.end_of(run.epoch)
         for piece in pieces_within(self.pieces, range(start, end)):
             until = min(end, piece.end)
             is_doubtful = piece.run.follows_damage and start < piece.run.start
             is_unchanged = max(run.compacted_until, piece.run.compacted_until) <= piece.start
-            if is_doubtful and is_unchanged and (is_committed or self._proven.proves(run.epoch, until)):
+            if is_doubtful and is_unchanged and until <= proven_end:
                 index = bisect_left(self.pieces, piece.start, key=_START)
                 self.pieces[index : index + 1] = [replace(piece, start=until)] if until < piece.end else []
 
         for gap in gaps_between(self.pieces, range(start, end)):
             if gap.stop > self._wanted.start:
-                is_proven = is_committed or self._proven.proves(run.epoch, gap.stop)
-                insort(self.pieces, RunPiece(run, gap.start, gap.stop, is_proven), key=_START)
+                middle = max(gap.start, min(proven_end, gap.stop))
+                for piece in (RunPiece(run, gap.start, middle), RunPiece(run, middle, gap.stop, is_proven=False)):
+                    if piece.end > max(piece.start, self._wanted.start):
+                        insort(self.pieces, piece, key=_START)
                 self._history.add(run.epoch, gap.start, gap.stop)
 
 

@@ -1,6 +1,7 @@
 """The choice of records from several damaged copies of a log."""
 
 import random
+from dataclasses import replace
 from itertools import groupby
 
 import pytest
@@ -65,6 +66,16 @@ def test_uncommitted_records_of_a_replaced_leader_do_not_fill_a_gap():
 def test_records_without_evidence_of_their_commit_are_not_proven():
     assert merged(copy_of("a", "11..22"), copy_of("b", "1111", committed=2, indexed="1111")) == "aaBBaa"
     assert merged(copy_of("a", "11..22"), copy_of("b", "1111", committed=4, indexed="1111")) == "aabbaa"
+
+
+def test_committed_records_are_proven_although_uncommitted_ones_follow():
+    assert merged(copy_of("a", "11"), copy_of("b", "111111", committed=4, indexed="111111")) == "aabbBB"
+
+
+def test_bucket_proves_the_same_records_of_a_longer_copy():
+    bucket = replace(copy_of("c", "1111"), is_from_bucket=True)
+    assert merged(copy_of("a", "1"), copy_of("b", "111111"), bucket) == "abbbBB"
+    assert merged(copy_of("a", "1"), copy_of("b", "111111"), bucket, unclean_epoch=2) == "aBBBBB"
 
 
 def test_newest_leader_epoch_decides_between_copies_without_an_index():
@@ -151,6 +162,10 @@ MERGE = "sprawl.storage.merge"
         (
             Mutant("epochs are ignored", f"{MERGE}:_History.fitting_end", "self._epochs.items()", "()"),
             test_uncommitted_records_of_a_replaced_leader_do_not_fill_a_gap,
+        ),
+        (
+            Mutant("a proof covers a whole run", f"{MERGE}:_Merge._fill", "min(proven_end, gap.stop)", "gap.stop"),
+            test_committed_records_are_proven_although_uncommitted_ones_follow,
         ),
     ],
     ids=lambda value: getattr(value, "name", ""),
