@@ -118,6 +118,9 @@ class PartitionSurvivors:
                 epochs = self._epochs.get(header.base_offset, ())
                 if header.partition_leader_epoch not in epochs and (epochs or not self._is_cleaned):
                     continue  # its header is damaged, or it is a new batch that the cleaner has not written
+                if header.is_transactional and not header.is_control:  # a stale file has records that were compacted
+                    for offset in range(header.base_offset, header.next_offset):
+                        self._producers.setdefault(offset, header.producer_id)
                 copy.covered.update(range(max(header.base_offset, self._start), min(header.next_offset, self._end)))
                 copy.records.update(
                     offset
