@@ -9,7 +9,8 @@ Otherwise a late batch could open a hanging transaction, which no marker ends.
     first batch appended, marker, or new leader       cleared
 
 A response applies only to the `Verification` that was created before the request. A marker discards it, so that a
-response from before the marker cannot open a transaction after it.
+response from before the marker cannot open a transaction after it. So does a new leader epoch, because another leader
+may have ended the transaction. A waiting batch then gets a retriable error, so that only the coordinator fails it.
 """
 
 from __future__ import annotations
@@ -123,9 +124,9 @@ class Verifications:
             raise ApiError(found.refusal.code, found.refusal.message)
         if found is None or not found.verified or found.producer_epoch != header.producer_epoch:
             raise ApiError(
-                ErrorCode.INVALID_TXN_STATE,
-                f"producer {header.producer_id} has no open transaction in this partition, and the transaction "
-                "coordinator has not confirmed a new one",
+                ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                f"the coordinator has not confirmed a transaction of producer {header.producer_id} since the "
+                "partition's last marker or leader epoch: retry",
             )
 
         if known:
@@ -173,14 +174,14 @@ class TransactionGuard:
         `Partition.append` then accepts each of them, or rejects it with the coordinator's error.
         """
         pending = [
-            (partition, partition.verifications, partition.verifications.begin(header, support), header)
+            (partition, partition.verifications.begin(header, support), header)
             for partition, header in batches
             if partition.must_verify(header)
         ]
         if not pending:
             return
 
-        header = pending[0][3]
+        header = pending[0][2]
         errors: Mapping[TopicPartition, ErrorCode] = {}
         if support is TransactionSupport.ADDED or self._settings().transaction_partition_verification_enable:
             partitions = [(partition.topic, partition.index, partition.topic_id) for partition, *_ in pending]
@@ -188,14 +189,7 @@ class TransactionGuard:
                 transactional_id, header, partitions, add=support is TransactionSupport.ADDED
             )
 
-        for partition, verifications, verification, header in pending:
-            if partition.verifications is not verifications:
-                # Another leader may have ended the transaction meanwhile, so the answer may be out of date.
-                partition.verifications.begin(header, support).refusal = ApiError(
-                    ErrorCode.NOT_LEADER_OR_FOLLOWER,
-                    f"{partition}: a new leader epoch began before the transaction coordinator responded: retry",
-                )
-                continue
+        for partition, verification, _ in pending:
             code = errors.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
             verification.verified = code is ErrorCode.NONE
             verification.refusal = None if verification.verified else _client_error(code, support, partition)

@@ -58,6 +58,22 @@ async def test_leader_epoch_change_during_verification_returns_a_retriable_error
         write(led)
 
 
+@pytest.mark.parametrize("is_open", [False, True], ids=["verified", "open"])
+async def test_leader_epoch_change_before_the_append_returns_a_retriable_error(tmp_path: Path, is_open: bool) -> None:
+    """A batch can wait after its verification, for example for a handover."""
+    async with partition(tmp_path) as led:
+        guard = guard_of(Coordinator())
+        if is_open:
+            await begin(led)
+        sequence = int(is_open)
+        await guard.admit("pay", [(led, header(sequence=sequence))], VERIFIED)
+        led.lead(image(led.leader_epoch + 1))
+        assert refused(led, sequence=sequence) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+        await guard.admit("pay", [(led, header(sequence=sequence))], VERIFIED)
+        write(led, sequence=sequence)
+
+
 # -- markers -------------------------------------------------------------------------------------------------------
 
 
@@ -135,7 +151,7 @@ async def test_a_follower_has_the_same_transactions(tmp_path: Path) -> None:
 
 async def test_first_batch_of_transaction_is_verified_with_coordinator(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
-        assert refused(led) is ErrorCode.INVALID_TXN_STATE
+        assert refused(led) is ErrorCode.NOT_LEADER_OR_FOLLOWER
         coordinator = Coordinator()
         guard = guard_of(coordinator)
         for sequence in (0, 1):
@@ -143,7 +159,7 @@ async def test_first_batch_of_transaction_is_verified_with_coordinator(tmp_path:
             write(led, sequence=sequence)
         assert coordinator.asked == [(7, 0, False)], "once for each transaction"
         end(led)
-        assert refused(led, sequence=2) is ErrorCode.INVALID_TXN_STATE
+        assert refused(led, sequence=2) is ErrorCode.NOT_LEADER_OR_FOLLOWER
         await guard.admit("pay", [(led, header(sequence=2))], ADDED)
         write(led, sequence=2)
         assert coordinator.asked[1:] == [(7, 0, True)]
@@ -207,7 +223,7 @@ async def test_transaction_marker_invalidates_pending_verification(tmp_path: Pat
             led.verifications.begin(header(), VERIFIED)
         coordinator.may_answer.set()
         await asking
-        assert refused(led) is ErrorCode.INVALID_TXN_STATE
+        assert refused(led) is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def test_repeated_v2_marker_does_not_invalidate_the_next_verification(tmp_path: Path) -> None:
@@ -287,13 +303,6 @@ async def test_verification_error_is_kept_while_the_next_batch_is_verified(tmp_p
         coordinator.may_answer.set()
         await asking
         assert refused(led, sequence=1) is ErrorCode.CONCURRENT_TRANSACTIONS
-
-
-async def test_leader_change_invalidates_verification(tmp_path: Path) -> None:
-    async with partition(tmp_path) as led:
-        await guard_of(Coordinator()).admit("pay", [(led, header())], VERIFIED)
-        led.lead(image(9))
-        assert refused(led) is ErrorCode.INVALID_TXN_STATE
 
 
 async def test_transactional_offset_commits_need_no_sequence_numbers(tmp_path: Path) -> None:
