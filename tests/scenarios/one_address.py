@@ -53,8 +53,10 @@ class ThroughOneAddress:
     async def connect(self, name: str = "n3", client_id: str = "test") -> KafkaClient:
         return await KafkaClient(self.world.driver.runtime, client_id=client_id).connect(name, 9092)
 
-    async def send(self, client: KafkaClient, *partitions: int, acks: int = -1, size: int = 100) -> ProduceResponse:
-        batch = build_batch([Record(0, 0, None, bytes(size))])
+    async def send(
+        self, client: KafkaClient, *partitions: int, acks: int = -1, size: int = 100, key: bytes | None = None
+    ) -> ProduceResponse:
+        batch = build_batch([Record(0, 0, key, bytes(size))])
         topic = TopicProduceData(name=TOPIC)
         topic.partition_data = [PartitionProduceData(index=index, records=batch) for index in partitions]
         request = ProduceRequest(acks=acks, timeout_ms=5000, topic_data=[topic])

@@ -15,6 +15,7 @@ from sprawl_protocol.messages import (
     AlterClientQuotasRequest,
     FetchRequest,
     ForgottenTopic,
+    IncrementalAlterConfigsRequest,
     ProduceResponse,
 )
 from tests.broker.handlers.access_world import filled
@@ -79,6 +80,27 @@ def test_a_record_costs_one_request_that_names_only_its_partition(relayed: list[
         assert named == [[(0, offset)] for offset in range(1, 5)]
 
     run_story(story)
+
+
+@pytest.mark.parametrize(("policy", "is_relayed"), [("delete", False), ("compact", True), ("compact,delete", True)])
+def test_follower_serves_its_own_copy_unless_the_topic_is_compacted(relayed, policy, is_relayed):
+    """Otherwise a consumer could get a value here, and then reach a replica whose tombstone for it has expired."""
+
+    async def story(through: ThroughOneAddress) -> None:
+        client = await through.connect()
+        change = {"name": "cleanup.policy", "config_operation": 0, "value": policy}
+        resource = {"resource_type": 2, "resource_name": TOPIC, "configs": [change]}
+        request = filled(IncrementalAlterConfigsRequest, {"resources": [resource]})
+        assert not (await client.request(request)).responses[0].error_code
+        await through.send(client, 0, key=b"key")
+        await asyncio.sleep(2)  # for the follower's high watermark
+
+        relayed.clear()
+        assert offsets_in(await SessionConsumer(client).fetch({0: 0})) == {0: [0]}
+        topics = [topic for request in relayed if isinstance(request, FetchRequest) for topic in request.topics]
+        assert any(at.fetch_offset == 0 for topic in topics for at in topic.partitions) == is_relayed
+
+    run_story(story, first=(1, 3))
 
 
 def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:

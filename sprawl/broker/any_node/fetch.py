@@ -6,6 +6,9 @@ fetches the others through persistent sessions with their leaders (`leader_sessi
 Committed records that this broker has as an in-sync follower are read locally too (KIP-392). Only the leader may report
 that there are no records or that an offset is out of range, because a follower's high watermark lags, and because the
 consumer's next request may reach a broker with fewer records.
+
+Only the leader serves a compacted topic. Replicas compact independently, so a consumer could otherwise get a value from
+one, and then reach another on which the value's tombstone has expired.
 """
 
 from __future__ import annotations
@@ -205,6 +208,7 @@ class AnyNodeFetch(ConsumerFetch):
             and place.fetch_offset < partition.readable_until(self.request.isolation_level)
             and not partition.leading
             and partition.replica.in_isr
+            and not partition.log.config.compacts
             and place.last_fetched_epoch < 0
             and self.context.api_version >= ANY_REPLICA_SINCE
             and self._at_follower.get(wanted, True)
