@@ -359,6 +359,8 @@ class LogManager:
 
         log.checkpoints.restore_high_watermark(*high_watermark)
         log.damage.check_sizes()
+        if (suspect := recovered.suspect_from) is not None:
+            log.damage.distrust_from(suspect, f"offset {suspect} has a newer leader epoch than the batch after it")
         log.bounds.observe()
         if recovered.read_bytes:
             log.checkpoints.store(may_wait=True)  # otherwise, each restart in a crash loop would read more

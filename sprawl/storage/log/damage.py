@@ -196,18 +196,19 @@ class LogDamage:
 
         epoch, start = next(entry for entry in log.epochs.entries if entry[0] > current_epoch)
         reason = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {current_epoch}"
-        self._distrust_from(start, reason)
+        self.distrust_from(start, reason)
 
     async def mark_incomplete(self, offset: int, reason: str) -> None:
         """Marks the log as damaged, because it lacks committed records from `offset` onward."""
-        self._distrust_from(offset, reason)
+        self.distrust_from(offset, reason)
         try:
             await self._state.disk.run(mark_lost_records, self._state.files, self._state.directory, reason)
         except OSError as error:
             log_.error("%s: cannot record the missing records for the next start: %s", self._log, error)
         self._log.owner.log_damaged()
 
-    def _distrust_from(self, start: int, reason: str) -> None:
+    def distrust_from(self, start: int, reason: str) -> None:
+        """Marks the records from `start` onward as damaged, although their checksums match."""
         log = self._log
         log.damaged = reason
         log.damaged_from = max(start, log.log_start_offset)

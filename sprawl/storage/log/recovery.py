@@ -86,6 +86,8 @@ class Recovered:
     read_bytes: int = 0
     stable_end: int = 0
     """The records below this offset were on stable storage before the restart."""
+    suspect_from: int | None = None
+    """Base offset of the last batch, if the damage may be in its leader epoch instead of after it."""
 
     def close(self) -> None:
         _close(self.segments)
@@ -336,6 +338,9 @@ class _Recovery:
         self._changes: list[Change] = []
         self._read_bytes = 0
         self._required_end = max(start.stable_end, start.offset)
+        self._unconfirmed = range(0)
+        """Offsets of the latest batch that has begun a leader epoch without a successor in its segment."""
+        self._suspect_from: int | None = None
 
     async def run(self, segments: list[Segment]) -> Recovered:
         kept: list[Segment] = []
@@ -382,6 +387,7 @@ class _Recovery:
             truncated_bytes=truncated_bytes,
             read_bytes=self._read_bytes,
             stable_end=self._start.stable_end,
+            suspect_from=None if damaged is None else self._suspect_from,
         )
 
     async def _end_before(self, segments: list[Segment], expected_offset: int) -> tuple[str | None, int]:
@@ -599,6 +605,10 @@ class _Recovery:
         epoch = header.partition_leader_epoch
         expected_offset = segment.next_offset
         max_epoch = epoch if next_header is None else next_header.partition_leader_epoch
+        if epoch < self._epochs.latest and self._unconfirmed and self._unconfirmed.stop == expected_offset:
+            self._suspect_from = self._unconfirmed.start
+        if next_header is None and epoch > self._epochs.latest:
+            self._unconfirmed = range(header.base_offset, header.next_offset)
         if not self._epochs.latest <= epoch <= max_epoch:
             reason = f"leader epoch {epoch} between {self._epochs.latest} and {max_epoch}"
             raise DamagedError(segment, position, reason)

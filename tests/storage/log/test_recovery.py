@@ -403,6 +403,25 @@ async def test_future_leader_epoch_in_the_last_batch_marks_the_log_damaged(disk:
         assert await offsets(log) == [0, 1]
 
 
+@pytest.mark.parametrize("position", [13, 15], ids=["huge", "plausible"])
+async def test_corrupt_epoch_at_the_end_of_a_closed_segment_is_part_of_the_damage(disk: Disk, position: int) -> None:
+    """Only the next segment contradicts it. A follower that kept the batch would never match its leader's log."""
+    async with disk.log() as log:
+        for offset in range(5):
+            if offset == 3:
+                log.roll()
+            append(log, epoch=0)
+    disk.flip(disk.segments[0], headers(disk.segments[0].read_bytes())[-1][0] + position)
+    disk.forget_index()
+
+    async with disk.log() as log:
+        assert log.damaged_from == 2
+    async with disk.log() as log:
+        assert log.damaged_from == 2
+        await log.truncation.truncate_to(log.damaged_from)
+        assert (log.damaged, log.epochs.latest, await offsets(log)) == (None, 0, [0, 1])
+
+
 @pytest.fixture
 def noted_often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sprawl.storage.log.checkpoints._INTERVAL_BYTES", 2_000)
