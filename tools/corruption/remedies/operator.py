@@ -106,12 +106,12 @@ class RemedyOperator:
     async def _until_healthy(self) -> None:
         clock = asyncio.get_running_loop().time
         acted_at = unhealthy_at = clock()
-        findings = self._site.scrubber_findings()
+        setbacks = self._setbacks()
         while clock() - unhealthy_at < _HEALTHY_SECONDS or self._crashes.crashed:
             await asyncio.sleep(_POLL_SECONDS)
             problems = await self._problems()
-            if findings != self._site.scrubber_findings():
-                findings = self._site.scrubber_findings()
+            if setbacks != self._setbacks():
+                setbacks = self._setbacks()
                 unhealthy_at = clock()
             texts = [f"{problem.subject}: {problem.cause}; {problem.remedy}" for problem in problems]
             log.info("doctor: %s", "\n    ".join(texts) or "no problems")
@@ -125,6 +125,10 @@ class RemedyOperator:
                 raise NotHealedError(f"the doctor prints no command that helps: {' | '.join(texts)}")
             if len(self.actions) > _MAX_ACTIONS:
                 raise NotHealedError(f"the doctor's commands do not help: {' | '.join(texts)}")
+
+    def _setbacks(self) -> tuple[int, int]:
+        """Counts what delays the end of a scrub: damage that was found, and crashes, after which it starts again."""
+        return self._site.scrubber_findings(), self._crashes.count
 
     def _check_no_exit(self) -> None:
         for broker in {*self._site.shape.brokers} - self.offline - self._crashes.crashed:
