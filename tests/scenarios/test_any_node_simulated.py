@@ -21,6 +21,7 @@ from sprawl_protocol.messages import (
 from tests.broker.handlers.access_world import filled
 from tests.scenarios.one_address import MUCH, SessionConsumer, ThroughOneAddress, offsets_in
 from tests.simulated_cluster import run_cluster
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster, services_of
 
@@ -93,7 +94,8 @@ def test_follower_serves_its_own_copy_unless_the_topic_is_compacted(relayed, pol
         request = filled(IncrementalAlterConfigsRequest, {"resources": [resource]})
         assert not (await client.request(request)).responses[0].error_code
         await through.send(client, 0, key=b"key")
-        await asyncio.sleep(2)  # for the follower's high watermark
+        follower = services_of(through.cluster.members[3]).records.partitions.find(TOPIC, 0)
+        await eventually(lambda: follower.high_watermark == 1)
 
         relayed.clear()
         assert offsets_in(await SessionConsumer(client).fetch({0: 0})) == {0: [0]}
