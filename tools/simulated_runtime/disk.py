@@ -45,7 +45,6 @@ class Inode:
         "modified_ms",
         "number",
         "overwrites",
-        "sizes_before_cuts",
         "state",
         "store",
         "submitted",
@@ -69,8 +68,6 @@ class Inode:
         """The file's size at the start of its latest fsync, so that overlapping fsyncs transfer each byte once."""
         self.unreadable: list[tuple[int, int]] = []
         """The byte ranges whose reads fail with EIO."""
-        self.sizes_before_cuts: list[int] = []
-        """The size before each truncation by another program, which open files do not notice."""
 
     @property
     def stable(self) -> int:
@@ -99,7 +96,6 @@ class Inode:
 
     def cut(self, size: int) -> None:
         """Truncates the file durably, as another program would."""
-        self.sizes_before_cuts.append(len(self.data))
         self.truncate(size)
         self._truncated_tail = b""
         self._overwritten = {

@@ -29,14 +29,15 @@ _SECONDS_PER_BYTE: Final = 3e-10
 
 
 class SimulatedFile:
-    __slots__ = ("_closed", "_inode", "_known_cuts", "_path", "_process")
+    __slots__ = ("_closed", "_inode", "_path", "_process", "_size")
 
     def __init__(self, process: Process, path: str, inode: Inode) -> None:
         self._process = process
         self._path = path
         self._inode = inode
         self._closed = False
-        self._known_cuts = len(inode.sizes_before_cuts)
+        self._size = len(inode.data)
+        """Like a real file, it does not notice that another program has changed the size."""
 
     @property
     def path(self) -> str:
@@ -44,10 +45,7 @@ class SimulatedFile:
 
     @property
     def size(self) -> int:
-        inode = self._inode
-        if len(inode.sizes_before_cuts) > self._known_cuts:
-            return max(len(inode.data), *inode.sizes_before_cuts[self._known_cuts :])
-        return len(inode.data)
+        return self._size
 
     def append(self, buffers: Sequence[Buffer]) -> int:
         self._check()
@@ -56,14 +54,13 @@ class SimulatedFile:
         disk.fail_append(self._path)
         if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
-        disk.take_space(len(data), self._path)
+        disk.take_space(max(len(data) - max(len(self._inode.data) - self._size, 0), 0), self._path)
         if self.append_may_block():
             disk.evicted.remove(self._path)
             self._process.loop.charge(disk.read_time(1))
-        if self._inode.sizes_before_cuts:
-            self._fill_hole(self.size)
-            self._known_cuts = len(self._inode.sizes_before_cuts)
-        self._inode.data += data
+        self._fill_hole(self._size)
+        self._inode.write_at(self._size, data)
+        self._size += len(data)
         self._inode.modified_ms = self._process.clock.wall_ms()
         self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
@@ -88,6 +85,7 @@ class SimulatedFile:
         if (growth := offset + len(data) - len(self._inode.data)) > 0:
             disk.take_space(growth, self._path)
         self._inode.write_at(offset, bytes(data))
+        self._size = max(self._size, offset + len(data))
         self._inode.modified_ms = self._process.clock.wall_ms()
         self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
@@ -113,13 +111,14 @@ class SimulatedFile:
         if ready is not None:
             return ready
         inode, disk = self._inode, self._process.node.disk
+        size = min(size, self._size - offset)
 
         def fetch() -> bytes:
             disk.fail_read(self._path)
             inode.check_readable(self._path, offset, size)
             return bytes(inode.data[offset : offset + size])
 
-        queue_seconds = disk.enqueue(min(size, self.size - offset), self._process.loop.time())
+        queue_seconds = disk.enqueue(size, self._process.loop.time())
         return await self._process.later(queue_seconds + disk.read_time(size), fetch)
 
     async def sync(self) -> None:
@@ -156,7 +155,7 @@ class SimulatedFile:
         if size > self.size:
             raise ValueError(f"{self._path} has {self.size} bytes, and cannot be truncated to {size}")
         self._fill_hole(size)
-        self._known_cuts = len(self._inode.sizes_before_cuts)
+        self._size = size
         self._process.node.disk.give_space(len(self._inode.data) - size)
         self._inode.truncate(size)
 

@@ -92,6 +92,22 @@ def test_truncated_file_goes_on_at_its_new_end(place: Place) -> None:
     place.run(scenario)
 
 
+def test_append_overwrites_the_bytes_that_another_writer_has_added(place: Place) -> None:
+    async def scenario(runtime: Runtime) -> None:
+        file = runtime.files.open(f"{place.directory}/log", create=True)
+        file.append([b"one"])
+        other = runtime.files.open(file.path)
+        other.append([b"????"])
+        other.close()
+
+        assert (file.size, await file.read(0, 100)) == (3, b"one")
+        file.append([b"two"])
+        file.close()
+        assert runtime.files.read_bytes(file.path) == b"onetwo?"
+
+    place.run(scenario)
+
+
 def test_closed_file_refuses_everything(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         file = runtime.files.open(f"{place.directory}/log", create=True)
