@@ -62,6 +62,7 @@ def test_segments_deleted_on_all_replicas_need_one_accepted_loss(replicas):
             for path in scene.segments(node)[:2]:
                 scene.disk(node).delete(path)
         await scene.start(1, 2, 3)
+        assert (await scene.loss(1)).unasked == ()
         assert f"offsets 0 to {start - 1} " in (await scene.alert(1)).cause
 
         (loss,) = await scene.accept_loss(1)

@@ -17,6 +17,7 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 from tests.scenarios.damage_scene import FOLDER, play, until
+from tests.scenarios.healing_events import events
 from tests.storage.conftest import SETTINGS
 from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import DIRECTORY
@@ -262,6 +263,28 @@ def test_bucket_supplies_an_upload_that_never_reached_the_catalog():
         assert recorded_end in await scene.readable_offsets(1)
 
     play(steps, (1,), remote_storage_enable="true")
+
+
+def test_automatic_unclean_election_skips_a_replica_that_starts_with_damage():
+    async def steps(scene):
+        await scene.members[3].stop()
+        await scene.produce(30)
+        end = scene.partition(1).log.log_end_offset
+        await scene.members[2].stop()
+        await scene.members[1].stop()
+        for node, number in ((1, 0), (2, 0), (3, 1)):
+            scene.disk(node).delete(scene.segments(node)[number])
+        await scene.start(1, 2)
+        await until(lambda: scene.partition(1).replica.lost and scene.partition(2).replica.lost)
+        await scene.set("unclean.leader.election.enable", "true")
+
+        await scene.start(3)
+        await scene.until_healthy()
+
+        assert await scene.readable_offsets(1) == list(range(end))
+        assert not [event for event in await events(scene.operator, "leader") if "unclean" in str(event)]
+
+    play(steps)
 
 
 def test_unclean_election_keeps_an_upload_that_never_reached_the_catalog():
@@ -586,6 +609,15 @@ PLANTED_BUGS = [
             "pass",
         ),
         test_records_that_a_repair_has_truncated_replace_those_that_the_leader_loses,
+    ),
+    (
+        Mutant(
+            "a broker is unfenced before it has reported its damage",
+            "sprawl.cluster.controller.lifecycle:BrokerLifecycle._heartbeat",
+            "want_fence=wants_fence",
+            "want_fence=False",
+        ),
+        test_automatic_unclean_election_skips_a_replica_that_starts_with_damage,
     ),
 ]
 

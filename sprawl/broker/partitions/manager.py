@@ -23,6 +23,7 @@ from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_out_of_files
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
+from sprawl.broker.partitions.directory_reports import is_unreported_damage
 from sprawl.broker.partitions.fetcher import ReplicaFetchers
 from sprawl.broker.partitions.handover import LeaderHandover
 from sprawl.broker.partitions.leader_moves import LeaderMoves
@@ -182,6 +183,10 @@ class PartitionManager:
                 continue
             unreported.append((topic_id, index))
         return unreported
+
+    @property
+    def has_unreported_damage(self) -> bool:
+        return any(map(is_unreported_damage, self))
 
     def __iter__(self) -> Iterator[Partition]:
         return iter(list(self.open_partitions.all.values()))

@@ -62,6 +62,10 @@ class OwnPartitions(Protocol):
     def applied_offset(self) -> int:
         """The metadata offset up to which the partitions have applied leadership changes."""
 
+    @property
+    def has_unreported_damage(self) -> bool:
+        """True if the controller may still elect a damaged replica of this broker."""
+
     async def settled(self, offset: int) -> None:
         """Waits until `applied_offset` has reached `offset`."""
 
@@ -91,6 +95,8 @@ class BrokerLifecycle:
         """Time at which the controller last accepted a heartbeat."""
         self._lease_renewed = asyncio.Event()
         """Set, and then replaced, when the next heartbeat is accepted."""
+        self._is_starting = True
+        """True until the broker is unfenced for the first time."""
         self._is_shutting_down = False
         self._shutdown_approved = asyncio.Event()
         self._heartbeat_requested = asyncio.Event()
@@ -98,7 +104,7 @@ class BrokerLifecycle:
         """Broker epoch of the present registration."""
         self._last_request = BrokerHeartbeatRequest()
         """The last heartbeat request, which is reused while `_last_state` is unchanged."""
-        self._last_state: tuple[int, int, bool] | None = None
+        self._last_state: tuple[int, int, bool, bool] | None = None
 
     async def register(self) -> None:
         """Registers the broker, and waits until its own image has the registration. Raises `ApiError`.
@@ -186,15 +192,20 @@ class BrokerLifecycle:
         self._heartbeat_requested.clear()
 
     async def _heartbeat(self, metadata_offset: int) -> bool:
-        """Sends one heartbeat. Returns False if the controller reports that the broker's metadata is not caught up."""
-        state = (self.epoch, metadata_offset, self._is_shutting_down)
+        """Sends one heartbeat. Returns False if the next one should follow as soon as the metadata changes.
+
+        A starting broker stays fenced until it has reported its damaged replicas. An unclean election would otherwise
+        give up records for a replica that cannot lead.
+        """
+        wants_fence = self._is_starting and self._partitions.has_unreported_damage
+        state = (self.epoch, metadata_offset, wants_fence, self._is_shutting_down)
         if state != self._last_state:
             self._last_state = state
             self._last_request = BrokerHeartbeatRequest(
                 broker_id=self._registration.id,
                 broker_epoch=self.epoch,
                 current_metadata_offset=metadata_offset,
-                want_fence=False,
+                want_fence=wants_fence,
                 want_shut_down=self._is_shutting_down,
             )
         request = self._last_request
@@ -210,6 +221,7 @@ class BrokerLifecycle:
         error = ErrorCode(response.error_code)
         if error is ErrorCode.NONE:
             self._last_accepted_at = self._clock.monotonic()
+            self._is_starting &= response.is_fenced
         if error in _UNREGISTERED_ERRORS and not self._is_shutting_down:
             log.warning(
                 "the broker is not registered with the controller in epoch %d (%s); registering again",
@@ -223,7 +235,7 @@ class BrokerLifecycle:
             self._renew_lease(sent)
         if response.should_shut_down:
             self._shutdown_approved.set()
-        return response.is_caught_up or error is not ErrorCode.NONE
+        return (response.is_caught_up and not wants_fence) or error is not ErrorCode.NONE
 
     def _renew_lease(self, sent_at: float) -> None:
         self._lease_started_at = max(self._lease_started_at, sent_at)

@@ -36,7 +36,9 @@ class SlowController:
 def lifecycle_with(controller: SlowController) -> BrokerLifecycle:
     present = SimpleNamespace(epoch=-1, active=True)
     quorum = SimpleNamespace(image=SimpleNamespace(brokers={1: present, 2: None}, offset=5))
-    partitions = SimpleNamespace(applied_offset=5, leadership_confirmed=lambda: None, settled=_never)
+    partitions = SimpleNamespace(
+        applied_offset=5, has_unreported_damage=False, leadership_confirmed=lambda: None, settled=_never
+    )
     parts: list[Any] = [SimpleNamespace(id=1), controller, quorum, FakeClock(), TIMES, partitions]
     return BrokerLifecycle(*parts)
 
