@@ -24,6 +24,7 @@ from tests.simulated_cluster import run_cluster
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster, services_of
+from tools.simulate.planting import Mutant, planted
 
 
 def run_story(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], first: tuple[int, ...] = (1,)) -> None:
@@ -103,6 +104,13 @@ def test_follower_serves_its_own_copy_unless_the_topic_is_compacted(relayed, pol
         assert any(at.fetch_offset == 0 for topic in topics for at in topic.partitions) == is_relayed
 
     run_story(story, first=(1, 3))
+
+
+def test_follower_that_serves_a_compacted_topic_is_noticed(relayed):
+    where = "sprawl.broker.any_node.fetch:AnyNodeFetch._follower_has"
+    bug = Mutant("followers serve compacted topics", where, "partition.log.config.compacts", "False")
+    with planted(bug), pytest.raises(AssertionError, match="False == True"):
+        test_follower_serves_its_own_copy_unless_the_topic_is_compacted(relayed, "compact", True)
 
 
 def test_a_consumer_may_seek_and_pause_while_its_leaders_wait() -> None:

@@ -28,6 +28,7 @@ from tests.broker.partitions.transactional import (
     header,
     write,
 )
+from tools.simulate.planting import Mutant, planted
 
 
 def refused(led: Partition, **fields: int) -> ErrorCode:
@@ -72,6 +73,13 @@ async def test_leader_epoch_change_before_the_append_returns_a_retriable_error(t
 
         await guard.admit("pay", [(led, header(sequence=sequence))], VERIFIED)
         write(led, sequence=sequence)
+
+
+async def test_lapsed_verification_that_fails_the_producer_is_noticed(tmp_path: Path) -> None:
+    where = "sprawl.broker.partitions.transaction_verification:Verifications.check"
+    bug = Mutant("a lapsed verification is fatal", where, "NOT_LEADER_OR_FOLLOWER", "INVALID_TXN_STATE")
+    with planted(bug), pytest.raises(AssertionError, match="INVALID_TXN_STATE"):
+        await test_leader_epoch_change_before_the_append_returns_a_retriable_error(tmp_path, False)
 
 
 # -- markers -------------------------------------------------------------------------------------------------------

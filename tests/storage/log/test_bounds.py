@@ -19,6 +19,7 @@ from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, broken_disk, config, disk_full, offsets, written
 from tools.harness.waiting import eventually
+from tools.simulate.planting import Mutant, planted
 
 
 @pytest.fixture
@@ -229,6 +230,13 @@ async def test_folder_that_is_deleted_while_open_damages_the_log_without_failing
 
         await log.damage.check_files()
         assert read_metadata(filled.runtime.files, log.directory) == TOPIC_ID
+
+
+async def test_deleted_folder_that_is_not_restored_is_noticed(filled):
+    where = "sprawl.storage.log.damage:LogDamage.restore_directory"
+    bug = Mutant("a deleted folder stays deleted", where, "state.files.exists(state.directory)", "True")
+    with planted(bug), raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+        await test_folder_that_is_deleted_while_open_damages_the_log_without_failing_it(filled, find_other_damage, 16)
 
 
 async def test_segment_that_is_shortened_while_open_is_damage_until_it_is_repaired(filled):

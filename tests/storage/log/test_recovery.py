@@ -22,6 +22,7 @@ from sprawl_protocol.records import Record, build_batch, headers
 from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
 from tools.harness.waiting import eventually
+from tools.simulate.planting import Mutant, planted
 
 
 async def test_a_clean_restart_keeps_everything(disk: Disk) -> None:
@@ -420,6 +421,13 @@ async def test_corrupt_epoch_at_the_end_of_a_closed_segment_is_part_of_the_damag
         assert log.damaged_from == 2
         await log.truncation.truncate_to(log.damaged_from)
         assert (log.damaged, log.epochs.latest, await offsets(log)) == (None, 0, [0, 1])
+
+
+async def test_corrupt_epoch_that_precedes_the_damage_is_noticed(disk: Disk) -> None:
+    where = "sprawl.storage.log.recovery:_Recovery._verify_discontinuity"
+    bug = Mutant("a segment's last epoch is trusted", where, "self._unconfirmed.start", "None")
+    with planted(bug), pytest.raises(AssertionError, match="3 == 2"):
+        await test_corrupt_epoch_at_the_end_of_a_closed_segment_is_part_of_the_damage(disk, 15)
 
 
 @pytest.fixture
