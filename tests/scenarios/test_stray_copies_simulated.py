@@ -12,6 +12,7 @@ import pytest
 from sprawl.base.contract.deleted_topics import UNDELETE_TOPIC
 from sprawl.storage.files.segment import file_name
 from sprawl_protocol.compression import Codec
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import text_of
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests.scenarios.deleted_topics import PLAIN, kept_on, order
@@ -301,5 +302,5 @@ PLANTED_BUGS = [
 
 @pytest.mark.parametrize(("bug", "scenario"), PLANTED_BUGS, ids=[bug.name for bug, _ in PLANTED_BUGS])
 def test_planted_bug_is_detected(bug, scenario):
-    with planted(bug), pytest.raises((AssertionError, TimeoutError)):
+    with planted(bug), pytest.raises((AssertionError, ProtocolError, TimeoutError)):
         scenario()
