@@ -28,6 +28,8 @@ COMPAT := $(BIN)/pytest compat_tests -n auto --dist loadgroup --no-loadscope-reo
 STEADY := PYTHONHASHSEED=0 OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1 OMP_WAIT_POLICY=PASSIVE
 # Tests start hundreds of processes, which would compile the same files again and again where nobody keeps the result.
 export PYTHONDONTWRITEBYTECODE :=
+# .ci/install puts programs there.
+export PATH := $(PATH):$(CURDIR)/.cache/programs/bin:$(CURDIR)/.cache/kaskade/bin
 
 DATA ?= data
 LISTENERS ?= PLAINTEXT://127.0.0.1:9092
@@ -83,8 +85,7 @@ test-all: ## run all CI checks; continues after a failure, and lists all failure
 test-release: export SPRAWL_COMPILE := trained
 test-release: ## before a release: all variants of tests, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
-	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin:$(CURDIR)/.cache/kaskade/bin" \
-		$(MAKE) --keep-going newest search unit compat \
+	seed=$$(date +%s); echo "--shuffle $$seed"; $(MAKE) --keep-going newest search unit compat \
 		PYTEST_ARGS="--shuffle $$seed" MATRIX_ARGS=--write-matrix
 
 lint: export MYPY_NUM_WORKERS = $(CORES)
