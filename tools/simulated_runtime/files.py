@@ -54,16 +54,10 @@ class SimulatedFile:
         disk.fail_append(self._path)
         if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
-        disk.take_space(max(len(data) - max(len(self._inode.data) - self._size, 0), 0), self._path)
+        self._write(self._size, data)
         if self.append_may_block():
             disk.evicted.remove(self._path)
             self._process.loop.charge(disk.read_time(1))
-        self._fill_hole(self._size)
-        self._inode.write_at(self._size, data)
-        self._size += len(data)
-        self._inode.modified_ms = self._process.clock.wall_ms()
-        self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
-        self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
         return len(data)
 
     def append_may_block(self) -> bool:
@@ -81,14 +75,7 @@ class SimulatedFile:
         disk.fail_append(self._path)
         wanted = len(data)
         data = data[: disk.within_quota(self._inode, offset + wanted) - offset]
-        self._fill_hole(offset)
-        if (growth := offset + len(data) - len(self._inode.data)) > 0:
-            disk.take_space(growth, self._path)
-        self._inode.write_at(offset, bytes(data))
-        self._size = max(self._size, offset + len(data))
-        self._inode.modified_ms = self._process.clock.wall_ms()
-        self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
-        self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
+        self._write(offset, bytes(data))
         if len(data) < wanted:
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
 
@@ -165,6 +152,18 @@ class SimulatedFile:
 
     def close(self) -> None:
         self._closed = True
+
+    def _write(self, offset: int, data: bytes) -> None:
+        """Changes nothing if the disk is full."""
+        end = offset + len(data)
+        if (growth := end - max(offset, len(self._inode.data))) > 0:
+            self._process.node.disk.take_space(growth, self._path)
+        self._fill_hole(offset)
+        self._inode.write_at(offset, data)
+        self._size = max(self._size, end)
+        self._inode.modified_ms = self._process.clock.wall_ms()
+        self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
+        self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
 
     def _fill_hole(self, end: int) -> None:
         """Extends the file with zeros if another program has truncated it to less than `end`."""
