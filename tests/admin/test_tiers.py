@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import time
 from dataclasses import replace
@@ -299,6 +300,7 @@ def test_a_damaged_section_is_named_with_what_to_do(place: Place, name: str) -> 
     key = section_key(CLUSTER, name)
     raw = place.do(lambda store: store.get(key))
     place.put(key, raw.replace(b'"', b"'", 1) if name == "cluster" else raw[:-9])
+    os.utime(place.file(key), (0, 0))  # a restore would wait two minutes for the writer of a recent node section
     code, _, said = restore(place, "--yes")
     assert code == UNHEALTHY
     assert key in said
