@@ -87,9 +87,9 @@ def consume(kind: KindOfRecord, bootstrap: str, count: int) -> list[Any]:
 def by_duckdb(connection: duckdb.DuckDBPyConnection, column: str, table: str) -> ColumnFigures:
     """Raises `duckdb.Error`."""
     facts = f"SELECT count({column}), count(DISTINCT {column}), min({column}), max({column}) FROM {table}"
-    row = list(connection.execute(facts).to_arrow_table().to_pylist()[0].values())  # needs no pytz, as rows do
+    row = list(connection.sql(facts).to_arrow_table().to_pylist()[0].values())  # needs no pytz, as rows do
     try:
-        (total,) = connection.execute(f"SELECT sum({column}) FROM {table}").fetchone() or (None,)
+        [(total,)] = connection.sql(f"SELECT sum({column}) FROM {table}").fetchall()
     except duckdb.BinderException:  # texts have no sum
         total = None
     return ColumnFigures(*row, total)
@@ -117,7 +117,7 @@ def main() -> None:
             records = consume(kind, node.bootstrap, wanted.records)
             connection = _lake(f"http://127.0.0.1:{node.http_port}/iceberg")
             table = f"lake.topics.{kind.name}"
-            while connection.execute(f"SELECT count(*) FROM {table}").fetchone() != (wanted.records,):
+            while connection.sql(f"SELECT count(*) FROM {table}").fetchall() != [(wanted.records,)]:
                 time.sleep(1)
             late, problems = time.monotonic() - began, []
             for name, read in kind.columns.items():

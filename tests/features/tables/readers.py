@@ -26,7 +26,7 @@ def duck() -> duckdb.DuckDBPyConnection:
 
 def by_duckdb(table: Path, query: str = "SELECT * FROM this ORDER BY kafka.partition, kafka.offset") -> list[Any]:
     """`this` is the table. Returns a dict for each row."""
-    rows = duck().execute(query.replace("this", f"iceberg_scan('{table}')")).to_arrow_table()
+    rows = duck().sql(query.replace("this", f"iceberg_scan('{table}')")).to_arrow_table()
     return rows.to_pylist()
 
 

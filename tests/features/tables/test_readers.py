@@ -75,7 +75,7 @@ async def test_the_view_of_the_manual_has_the_newest_row_of_each_key(tmp_path: P
     page = (Path(__file__).parents[3] / "docs/how-to/tables.md").read_text()
     (view,) = re.findall(r"CREATE VIEW customers AS\n(.*?);", page, re.DOTALL)
     query = view.replace("data/tables/topics/customers", str(tmp_path / "topics/orders"))
-    assert sorted(row["n"] for row in duck().execute(query).to_arrow_table().to_pylist()) == [5, 6]
+    assert sorted(row["n"] for row in duck().sql(query).to_arrow_table().to_pylist()) == [5, 6]
 
 
 async def test_files_have_what_some_readers_need(tmp_path: Path) -> None:
