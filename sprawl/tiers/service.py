@@ -342,6 +342,8 @@ class TierService:
 
         Raises `ApiError`, `TimeoutError`.
         """
+        if not self._topic.is_writable:  # nothing was uploaded
+            return
         key, offset = (partition.topic_id, partition.index), partition.trimmed_until
         tail = self.catalogs[key].tail
         if offset <= tail.log_start or not (partition.config.remote_storage_enable or tail.log_start < tail.tiered):

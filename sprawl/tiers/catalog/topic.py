@@ -18,9 +18,11 @@ from uuid import UUID
 from crc32c import crc32c
 
 from sprawl.base.client.topic_client import LATEST, TopicClient
+from sprawl.base.contract.buckets import Region
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import NodeChannel, TopicDependencies
+from sprawl.cluster.metadata.buckets import bucket_binding
 from sprawl.cluster.metadata.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.storage.log.log import Log
 from sprawl.tiers.catalog.catalog import Catalog
@@ -90,6 +92,12 @@ class TierTopic:
 
     # -- writing --------------------------------------------------------------------------------------------
 
+    @property
+    def is_writable(self) -> bool:
+        """False until the cluster has a bucket. Brokers take the topic as proof of one, and then claim no other."""
+        image = self._quorum.image
+        return TIER_TOPIC in image.topics or bucket_binding(image, Region.FIRST) is not None
+
     async def write(self, record: TierRecord) -> str | None:
         """Writes a record, and waits until it is read back. Returns None if it took effect, or else why it is void.
 
@@ -109,6 +117,8 @@ class TierTopic:
 
     async def _ensure_topic(self) -> TopicImage:
         """Creates the topic if it is missing. Raises `ApiError`."""
+        if not self.is_writable:
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the cluster has not reached its bucket yet")
         image = self._quorum.image
         if TIER_TOPIC not in image.topics:
             active_brokers = sum(broker.active for broker in image.brokers.values())

@@ -423,3 +423,28 @@ def test_reset_is_planned_immediately_after_the_loss():
         assert (await order(world, "reset_bucket", execute=False)).partitions
 
     run_tiered_cluster(3, story)
+
+
+def trim_before_the_first_contact_with_the_bucket():
+    async def story(world):
+        world.faults.down = True
+        await world.start()
+        await write(world, 0, 40)
+        assert await world.delete_records(30) == 30
+
+        world.faults.heal()
+        await asyncio.sleep(30)
+        assert world.tiering(1).usable, world.tiering(1).fence.problem
+        assert (world.catalog().tail.log_start, world.tier_end()) == (30, world.leader.log.log_end_offset)
+
+    run_tiered_cluster(1, story, settings=SOON)
+
+
+def test_new_cluster_claims_its_bucket_after_a_trim():
+    trim_before_the_first_contact_with_the_bucket()
+
+
+def test_catalog_without_a_bucket_is_detected():
+    where = "sprawl.tiers.catalog.topic:TierTopic.is_writable"
+    with planted(Mutant("", where, "is not None", "is not False")), pytest.raises(AssertionError, match="already has"):
+        trim_before_the_first_contact_with_the_bucket()
