@@ -56,7 +56,7 @@ async def eventually[T](
 
 
 class MovingGroup:
-    """A consumer group on one cluster, which commits offsets for partition 0."""
+    """A consumer group on one cluster, which commits offsets for partition 0 by default."""
 
     def __init__(self, links: ClientLinks, name: str = "movers") -> None:
         self._link, self._name = GroupLink(links, name), name
@@ -70,8 +70,9 @@ class MovingGroup:
         answer = await self._ask(request, ConsumerGroupHeartbeatResponse, 1)
         self._member, self._epoch = ("member", answer.member_epoch) if epoch == 0 else ("", -1)
 
-    async def commit(self, offset: int) -> None:
-        topic = OffsetCommitRequestTopic(name=TOPIC, partitions=[OffsetCommitRequestPartition(committed_offset=offset)])
+    async def commit(self, offset: int, partition: int = 0) -> None:
+        committed = OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset)
+        topic = OffsetCommitRequestTopic(name=TOPIC, partitions=[committed])
         request = OffsetCommitRequest(
             group_id=self._name, member_id=self._member, generation_id_or_member_epoch=self._epoch, topics=[topic]
         )
@@ -80,7 +81,8 @@ class MovingGroup:
     async def offset(self) -> int | None:
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=self._name, topics=None)])
         (group_offsets,) = (await self._ask(request, OffsetFetchResponse, 8)).groups
-        return next((each.partitions[0].committed_offset for each in group_offsets.topics), None)
+        partitions = (partition for topic in group_offsets.topics for partition in topic.partitions)
+        return next((each.committed_offset for each in partitions if each.partition_index == 0), None)
 
     async def _ask[R: Response](self, request: Request, expect: type[R], version: int) -> R:
         while (answer := await self._link.ask(request, expect, version)) is None:

@@ -4,8 +4,8 @@ It polls every few seconds. Before the first member of a group joins locally, th
 (`bring_up_to_date`), so that a migrating consumer does not read a record twice. With `writes=forward`, offsets are also
 copied to the source. `group_offsets.py` makes the decisions.
 
-A group with no local offsets would start at the end of the log and skip records, so its first member waits while the
-source may have offsets (`must_wait`).
+Without a local offset for a partition, a group would start at the end of the log and skip records. So its first member
+waits while the source may have one (`must_wait`).
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ from sprawl.features.links.group_offsets import (
     Ends,
     GroupHere,
     SourceOffsets,
+    covers_its_topics,
     deleted_at_source,
     first_unfinished,
     offsets_seen,
@@ -250,21 +251,25 @@ class GroupFollower:
         if topics and not any(self._is_linked_topic(image, topic) for topic in topics):
             return False  # all have stopped or failed over
 
-        now = self._services.clock.monotonic()
-        known = self._groups.get(name)
-        lacks_only_mirrors = not topics or (known is not None and bool(known.latest or known.awaited_topics))
-        if lacks_only_mirrors and now - min(self._waiting.get(name, now), self._polled_at) > _MAX_JOIN_WAIT_SECONDS:
-            return False
         listing = self._services.coordinator.listing_of(name)
         here = _FollowedGroup(SourceGroup(name, -1, "" if listing is None else listing.group_type))
-        if self._group_here(here, {}).had_members or await self._positions_here(here):
+        if self._group_here(here, {}).had_members:
+            return False
+        own = await self._positions_here(here)
+        if covers_its_topics(own, self._services.image()):
+            return False
+
+        now = self._services.clock.monotonic()
+        followed = self._groups.get(name, here)
+        lacks_mirrors = bool(followed.latest.keys() - own.keys() or followed.awaited_topics)
+        waited = now - min(self._waiting.get(name, now), self._polled_at)
+        if (lacks_mirrors or not topics) and waited > _MAX_JOIN_WAIT_SECONDS:
             return False
         if self._waiting.setdefault(name, now) >= self._polled_at or problem is not None:
             return True
-        followed = self._groups.get(name, here)
         if followed.failure is not None:
             return followed.failure.kind is FindingKind.UNCHECKED
-        return bool(followed.latest or followed.awaited_topics)
+        return lacks_mirrors
 
     async def _stable_positions(self, followed: _FollowedGroup) -> SourceOffsets | ErrorCode:
         """Waits for the end of a transaction that has committed offsets. Raises `ClientError`."""

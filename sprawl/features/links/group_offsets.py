@@ -10,6 +10,7 @@ follows the source like a copied offset, so a restart never reverts a reset at t
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -17,6 +18,7 @@ from typing import Final
 from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.broker.share.record_states import RecordStateBatch
+from sprawl.cluster.metadata.image import MetadataImage
 
 _RECOMMIT_AGE_MS: Final = 86_400_000
 """The age at which an unchanged offset is committed again, so that it does not expire here while the group is active at
@@ -156,6 +158,14 @@ def offsets_to_send(
         elif offset > there.offset or (moved_back and offset < there.offset):
             sent[at] = with_fields(own, offset=offset)
     return sent
+
+
+def covers_its_topics(here: SourceOffsets, image: MetadataImage) -> bool:
+    """Returns True if a group has offsets, and has them for every partition of their topics."""
+    counts = Counter(at.topic for at in here)
+    return bool(counts) and all(
+        topic in image.topics and count >= len(image.topics[topic].partitions) for topic, count in counts.items()
+    )
 
 
 def commits_in_transactions(here: SourceOffsets) -> bool:
