@@ -38,7 +38,7 @@ from sprawl.features.links.group_offsets import (
     Ends,
     GroupHere,
     SourceOffsets,
-    covers_its_topics,
+    covers,
     deleted_at_source,
     first_unfinished,
     offsets_seen,
@@ -237,7 +237,7 @@ class GroupFollower:
         if any((at.topic, at.partition) not in followed.ends for at in positions):
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader in this cluster did not report its end offset")
 
-    async def must_wait(self, name: str, problem: BaseException | None) -> bool:
+    async def must_wait(self, name: str, subscribed: Collection[str], problem: BaseException | None) -> bool:
         """Returns True if a joining group must wait, because its offsets may not be copied yet. Raises `ApiError`.
 
         `problem`: the error of `bring_up_to_date`; None if it timed out. A complete poll then takes its place.
@@ -256,7 +256,9 @@ class GroupFollower:
         if self._group_here(here, {}).had_members:
             return False
         own = await self._positions_here(here)
-        if covers_its_topics(own, self._services.image()):
+        wanted = {at.topic for at in own}.union(subscribed)
+        linked = (topic for topic in topics if topic in wanted and self._is_linked_topic(image, topic))
+        if own and covers(own, {topic: len(image.topics[topic].partitions) for topic in linked}):
             return False
 
         now = self._services.clock.monotonic()

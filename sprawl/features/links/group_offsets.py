@@ -18,7 +18,6 @@ from typing import Final
 from sprawl.base.contract.fields import with_fields
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
 from sprawl.broker.share.record_states import RecordStateBatch
-from sprawl.cluster.metadata.image import MetadataImage
 
 _RECOMMIT_AGE_MS: Final = 86_400_000
 """The age at which an unchanged offset is committed again, so that it does not expire here while the group is active at
@@ -160,12 +159,10 @@ def offsets_to_send(
     return sent
 
 
-def covers_its_topics(here: SourceOffsets, image: MetadataImage) -> bool:
-    """Returns True if a group has offsets, and has them for every partition of their topics."""
+def covers(here: SourceOffsets, partition_counts: Mapping[str, int]) -> bool:
+    """Returns True if a group has an offset for every partition of these topics."""
     counts = Counter(at.topic for at in here)
-    return bool(counts) and all(
-        topic in image.topics and count >= len(image.topics[topic].partitions) for topic, count in counts.items()
-    )
+    return all(counts[topic] >= count for topic, count in partition_counts.items())
 
 
 def commits_in_transactions(here: SourceOffsets) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -265,7 +265,7 @@ class LinkService:
                 whole = sum(len(image.topics[topic].partitions) for topic in mirrors_of(image, name))
                 link.follower.rate.share = min(len(link.follower.mirrors) / max(whole, 1), 1.0)
 
-    async def before_first_member(self, group: str) -> None:
+    async def before_first_member(self, group: str, subscribed: Collection[str]) -> None:
         """Refreshes the offsets of a group that starts consuming here, if the sources respond in time.
 
         Raises `ApiError` if the group would skip records.
@@ -284,7 +284,7 @@ class LinkService:
             why = "; ".join(map(str, problems)) or "the source does not respond, or its records are not mirrored yet"
             for link, task in zip(links, asking, strict=True):
                 failure = None if task in late else task.exception()
-                if (task in late or failure is not None) and await link.groups.must_wait(group, failure):
+                if (task in late or failure is not None) and await link.groups.must_wait(group, subscribed, failure):
                     waits = f"group {group} is waiting for its offsets from the source of a link: {why}"
                     log.warning(
                         "%s. If the source is lost, run `link failover`, or `link delete` after a promotion", waits

@@ -241,7 +241,7 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
 def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offsets() -> None:
     async def story(pair: Pair) -> None:
         await followed(pair)
-        prepare = partial(services_of(pair).feature(LinksFeature).service.before_first_member, "workers")
+        prepare = partial(services_of(pair).feature(LinksFeature).service.before_first_member, "workers", ())
         with (
             planted(Mutant("", "sprawl.features.links.source_groups:list_groups", "in answer.groups", "in ()")),
             planted(

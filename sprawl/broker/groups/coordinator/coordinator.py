@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.base.config.delays import PROGRESS_GROUP
 from sprawl.base.security.reserved_names import check_group_for_applications, check_offsets_may_change
 from sprawl.broker.coordinators.led_partitions import LedPartitions
+from sprawl.broker.groups import subscription
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import JOIN_EPOCH, ConsumerHeartbeat, HeartbeatResult
@@ -46,7 +47,6 @@ from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatResult
 from sprawl.broker.groups.streams.group import StreamsGroup
 from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatResult
-from sprawl.broker.groups.subscription import SUBSCRIBING_PROTOCOL_TYPES
 from sprawl.broker.internal_topics.keyed_log import TransactionEnd
 from sprawl.broker.partitions.waiting import Commit
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -72,14 +72,14 @@ class GroupCoordinator:
         self._settings = settings
         self.activity: Final = GroupActivity()
         """Handlers record joins and leaves here, because only they know the connections."""
-        self.before_first_member: Callable[[str], Awaitable[None]] | None = None
-        """A hook that runs before the first member joins an empty group. None in clusters without links."""
+        self.before_first_member: Callable[[str, Collection[str]], Awaitable[None]] | None = None
+        """Gets the ID of an empty group, and the topics that its joining member names. None without links."""
 
-    async def _run_first_member_hook(self, group_id: str) -> None:
+    async def _run_first_member_hook(self, group_id: str, topics: Collection[str] | None) -> None:
         """Runs the `before_first_member` hook if the group has no members. Raises `ApiError`."""
         listing = self.listing_of(group_id)
         if self.before_first_member is not None and (listing is None or not listing.members):
-            await self.before_first_member(group_id)
+            await self.before_first_member(group_id, topics or ())
 
     # Members
 
@@ -102,7 +102,8 @@ class GroupCoordinator:
             names = (strategy.name for strategy in request.strategies)
             _check_storable(group_id, request.instance_id, request.client_id, request.protocol_type, *names)
             if self.before_first_member is not None:
-                await self._run_first_member_hook(group_id)
+                metadata = request.strategies[0].metadata if request.strategies else b""
+                await self._run_first_member_hook(group_id, subscription.topics_of(metadata))
             shard = self._led.shard_of(group_id)
             fresh_id = shard.fresh_id(request.fresh_id[:_MAX_ID_PREFIX_LENGTH])
             return await shard.join(group_id, replace(request, fresh_id=fresh_id))
@@ -153,7 +154,7 @@ class GroupCoordinator:
         texts = request.member_id, request.instance_id, request.rack_id, request.client_id, request.regex
         _check_storable(group_id, *texts, *(request.topics or ()))
         if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
-            await self._run_first_member_hook(group_id)
+            await self._run_first_member_hook(group_id, request.topics)
         shard = self._led.shard_of(group_id)
         if not request.member_id:
             request = replace(request, member_id=shard.fresh_id("consumer"))
@@ -171,7 +172,7 @@ class GroupCoordinator:
         check_group_for_applications(group_id)
         _check_storable(group_id, request.member_id, request.rack_id, request.client_id, *(request.topics or ()))
         if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
-            await self._run_first_member_hook(group_id)
+            await self._run_first_member_hook(group_id, request.topics)
         return await self._led.shard_of(group_id).shares.heartbeat(group_id, request)
 
     def share_group(self, group_id: str) -> ShareGroup:
@@ -208,7 +209,8 @@ class GroupCoordinator:
         _check_storable(*(request.endpoint or ())[:1], *chain.from_iterable(request.client_tags or ()))
         _check_storable(*(() if request.topology is None else request.topology.texts))
         if self.before_first_member is not None and request.epoch == JOIN_EPOCH:
-            await self._run_first_member_hook(group_id)
+            inputs = None if request.topology is None else request.topology.subtopology_by_input
+            await self._run_first_member_hook(group_id, inputs)
         return await self._led.shard_of(group_id).streams.heartbeat(group_id, request)
 
     def streams_group(self, group_id: str) -> StreamsGroup:
@@ -250,7 +252,9 @@ class GroupCoordinator:
         """
         shard = self._led.shard_of(group_id)
         group = shard.groups.get(group_id)
-        includes_skips = by_tool or (group is not None and group.protocol_type in SUBSCRIBING_PROTOCOL_TYPES)
+        includes_skips = by_tool or (
+            group is not None and group.protocol_type in subscription.SUBSCRIBING_PROTOCOL_TYPES
+        )
         moved = []
         for key, committed in offsets.items():
             before = shard.committed(group_id, key)

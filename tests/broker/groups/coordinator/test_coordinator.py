@@ -528,7 +528,7 @@ async def test_first_member_hook_runs_only_while_a_classic_group_is_empty() -> N
     async with Coordinating() as it:
         calls = []
 
-        async def hook(group_id):
+        async def hook(group_id, topics):
             calls.append(group_id)
 
         it.coordinator.before_first_member = hook
